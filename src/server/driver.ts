@@ -393,8 +393,12 @@ export class Driver implements Outbox {
   private delayMsOf({ operation, forwardedTo }: ServedRequest): number {
     if (forwardedTo !== 0 || isRead(operation.kind) || operation.ordered?.type === 'renew')
       return 0;
-    const { backlog } = this.storage.store;
-    return backlog === 0 ? 0 : this.writeDelay.next(memoryOf(operation), backlog, monotonicMs());
+    const { store } = this.storage;
+    const { backlog } = store;
+    if (backlog === 0) return 0;
+    // This write waits for compactions, so they must not wait after a start.
+    if (store.isStarting) store.resume();
+    return this.writeDelay.next(memoryOf(operation), backlog, monotonicMs());
   }
 
   private answerAfter(ms: number, request: number, served: ServedRequest, result: Result): void {

@@ -1,10 +1,11 @@
-import { resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 
 import { thisMachine } from '../runtime/machine-name.js';
 import { divideMemory } from '../core/common/cache-budget.js';
-import { setAside } from '../storage/data-directory.js';
+import { ENGINE, setAside } from '../storage/data-directory.js';
+import { suspectTables } from '../storage/engine/table-scrub.js';
 import { loadEngine } from '../storage/leveldb.js';
-import { StorageError, toError, typedEngineError } from '../storage/storage-error.js';
+import { isDamage, StorageError, toError, typedEngineError } from '../storage/storage-error.js';
 import { DamagedTable, openStorage, scaledSettings } from '../storage/storage.js';
 import { LEADER_PORT, parseAddresses } from '../transport/address.js';
 import { deferred } from '../runtime/deferred.js';
@@ -15,7 +16,12 @@ import { sized, SIZES_SEED } from '../storage/test-sizes.js';
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
   await loadEngine((line) => options.log.warn(line));
   try {
-    return await start(options);
+    return await start(options).catch((thrown: unknown) => {
+      // Only a verification of all tables shows whether the damage allows `--if-damaged auto`.
+      const isOfTable = /^Corruption: (?!\d+ missing)/.test(causeOf(thrown).message);
+      if (!isOfTable || options.ifDamaged !== 'auto') throw thrown;
+      return start(options, Infinity);
+    });
   } catch (thrown) {
     const error = typedEngineError(toError(thrown));
     if (!(await shouldReplace(error, options))) throw error;
@@ -23,6 +29,10 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     options.log.error(`the data is damaged, and was moved to ${aside}. Cause: ${error.message}`);
     return start(options);
   }
+}
+
+function causeOf(error: unknown): Error {
+  return toError(toError(error).cause ?? error);
 }
 
 async function shouldReplace(error: Error, options: ServerOptions): Promise<boolean> {
@@ -33,16 +43,22 @@ async function shouldReplace(error: Error, options: ServerOptions): Promise<bool
   return isReplaceable(error.identity, parseAddresses(options.leader, LEADER_PORT), options);
 }
 
-async function start(options: ServerOptions): Promise<RunningServer> {
+/** `verifiedBytes`: see `StorageSettings`. */
+async function start(options: ServerOptions, verifiedBytes?: number): Promise<RunningServer> {
   const leaders = parseAddresses(options.leader, LEADER_PORT);
   const { promise: failed, resolve: end } = deferred<Error>();
-  const fail = (error: Error): void => end(typedEngineError(error));
-  const { rowBytes, blockBytes } = divideMemory(sized('caches', options.memoryBytes));
+  const fail = (error: Error): void => {
+    if (isDamage(causeOf(error))) suspectTables(join(options.dataDir, ENGINE));
+    end(typedEngineError(error));
+  };
+  const memoryBytes = sized('caches', options.memoryBytes);
+  const { rowBytes, blockBytes, openTableBytes } = divideMemory(memoryBytes);
   const scaled = scaledSettings(options.diskScale ?? 1);
   const settings = {
     ...scaled,
     log: { ...scaled.log, checksPath: options.checksLogPath === true },
-    engine: { ...scaled.engine, memoryBytes: rowBytes, blockBytes },
+    engine: { ...scaled.engine, memoryBytes: rowBytes, blockBytes, openTableBytes },
+    ...(verifiedBytes !== undefined && { verifiedBytes }),
     ownsProcess: true,
     minFreeBytes: options.minFreeBytes,
     machine: thisMachine(),

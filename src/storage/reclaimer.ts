@@ -12,6 +12,16 @@ const GARBAGE = {
   usual: { part: 0.5, bytes: 256 * 1024 },
   busy: { part: 1, bytes: sized('garbage', 256 * 1024 * 1024) },
 } as const;
+/**
+ * If the records have shrunk by a part of their peak and a fixed size, as after a move, all garbage
+ * is removed from tables and value files. That rewrites them, so a busy server needs a larger part.
+ */
+const SHRINKAGE = {
+  usual: { part: 1 / 32, bytes: sized('shrinkage', 1024 * 1024) },
+  busy: { part: 1 / 16, bytes: GARBAGE.busy.bytes },
+} as const;
+/** With a greater loss between two looks, the deletes continue, and a compaction waits. */
+const SHRINKING_BYTES = SHRINKAGE.usual.bytes / 16;
 /** On a disk that is short of space, deleting these bytes is worth another compaction. */
 const DELETED_BYTES = 16 * 1024 * 1024;
 /** The pause after a compaction is this many times as long as the compaction. */
@@ -19,9 +29,12 @@ const PAUSE_FACTOR = 4;
 /** Most looks between two compactions that leave too much garbage. */
 const MOST_LOOKS = 720;
 
+type Load = keyof typeof GARBAGE;
+
 /**
  * Frees the space of replaced and deleted records without further writes, which LevelDB does not,
- * and measures the data directory. It compares sizes on the disk, so a restart loses nothing.
+ * and measures the data directory. It compares sizes on the disk, and stores that the records have
+ * shrunk, so a restart loses nothing.
  */
 export class Reclaimer {
   /** Null until it is measured. */
@@ -40,6 +53,11 @@ export class Reclaimer {
   private nextMs = 0;
   /** Compactions since the engine last had little garbage. */
   private attempts = 0;
+  /** Most `Engine.recordBytes` since they last shrank, and their size at the last look. */
+  private peakBytes = 0;
+  private recordBytes = Infinity;
+  /** Times that the records have shrunk since the last compaction for that reason began. */
+  private shrinkages = 0;
 
   constructor(
     private readonly engine: Engine,
@@ -48,6 +66,8 @@ export class Reclaimer {
   ) {}
 
   start(): void {
+    this.peakBytes = this.engine.recordBytes;
+    this.shrinkages = Number(this.engine.saved.hasShrunk);
     this.timer = setInterval(() => void this.look(), LOOK_MS).unref();
     void this.look();
   }
@@ -72,7 +92,7 @@ export class Reclaimer {
     if (this.isLooking || this.timer === null) return;
     this.isLooking = true;
     const { engine, logDirectory } = this;
-    void engine.values.collect();
+    if (!engine.isStarting) void engine.values.collect();
     try {
       if (this.isShort && this.compacting === null) await engine.removeReplacedTables();
       const { tableBytes, neededBytes, valueBytes } = await engine.space();
@@ -81,31 +101,77 @@ export class Reclaimer {
       const reserved = await this.reserve.measure();
       this.tableBytes = tableBytes;
       this.use = { dataBytes: tableBytes + valueBytes, logBytes, freeBytes, ...reserved };
-      if (this.isDue(tableBytes, neededBytes)) this.compacting ??= this.compact();
+      const load = engine.layeredBytes - this.layeredBytes > BUSY_BYTES ? 'busy' : 'usual';
+      this.layeredBytes = engine.layeredBytes;
+      const isShrinking = this.noteShrinkage(load);
+      const isDue = this.isDue(tableBytes, neededBytes, load);
+      if (this.timer !== null && !engine.keepsGarbage && !engine.isStarting) {
+        // A disk that is short of space has stricter rules, which do not wait for readers.
+        const hasShrunk = this.shrinkages > 0 && !isShrinking && !this.isShort;
+        if (hasShrunk && performance.now() >= this.nextMs) this.compacting ??= this.compactAll();
+        else if (isDue) this.compacting ??= this.compact();
+      }
     } catch {
       // The storage was closed meanwhile, or the disk is broken, which the next write reports.
     }
     this.isLooking = false;
   }
 
-  private isDue(tableBytes: number, neededBytes: number): boolean {
-    const { layeredBytes, recordBytes, keepsGarbage } = this.engine;
-    const { part, bytes } =
-      GARBAGE[layeredBytes - this.layeredBytes > BUSY_BYTES ? 'busy' : 'usual'];
-    this.layeredBytes = layeredBytes;
+  /** Returns true if records are still being deleted, and at the first look. */
+  private noteShrinkage(load: Load): boolean {
+    const { engine } = this;
+    const { recordBytes } = engine;
+    const isShrinking = recordBytes < this.recordBytes - SHRINKING_BYTES;
+    this.recordBytes = recordBytes;
+    this.peakBytes = Math.max(this.peakBytes, recordBytes);
+    const { part, bytes } = SHRINKAGE[load];
+    if (this.peakBytes - recordBytes < part * this.peakBytes + bytes) return isShrinking;
+    this.peakBytes = recordBytes;
+    this.shrinkages += 1;
+    // The rows of cleared buckets are deleted only after their layer. The engine reports failures.
+    engine.settled(false).catch(() => undefined);
+    if (this.shrinkages === 1) engine.saved.setShrunk(true).catch(() => undefined);
+    return true;
+  }
+
+  private isDue(tableBytes: number, neededBytes: number, load: Load): boolean {
+    const { recordBytes } = this.engine;
+    const { part, bytes } = GARBAGE[load];
     this.mostBytes = Math.max(this.mostBytes, recordBytes);
     const hasGarbage = tableBytes > (1 + part) * neededBytes + bytes;
     if (!hasGarbage) this.attempts = 0;
-    if (this.timer === null || keepsGarbage) return false;
     if (this.isShort && recordBytes <= this.mostBytes - DELETED_BYTES) return true;
     return hasGarbage && performance.now() >= this.nextMs;
   }
 
-  private async compact(): Promise<void> {
+  /** Removes all garbage from the tables and the value files. */
+  private compactAll(): Promise<void> {
+    const { engine, shrinkages } = this;
+    const { values, housekeeping } = engine;
+    const isDone = (): boolean => this.timer === null || this.isShort;
+    const run = async (): Promise<boolean> => {
+      await engine.settled(false);
+      // A snapshot from before the deletes would keep the records.
+      await values.readersEnded(isDone);
+      const hadSpace = await values.compact(isDone, housekeeping.pauseAfter);
+      if (!(await engine.compact(isDone, true)) || !hadSpace || isDone()) return false;
+      this.shrinkages -= shrinkages;
+      if (this.shrinkages === 0) await engine.saved.setShrunk(false);
+      return true;
+    };
+    // The engine was closed meanwhile, or it is broken, which the next write reports.
+    return this.paced(run().catch(() => false));
+  }
+
+  private compact(): Promise<void> {
+    return this.paced(this.engine.compact(() => this.timer === null, this.attempts > 0));
+  }
+
+  /** Sets the pause after a compaction, which resolves to false if it had to end early. */
+  private async paced(compaction: Promise<boolean>): Promise<void> {
     const beganMs = performance.now();
     this.mostBytes = this.engine.recordBytes;
-    const isWhole = await this.engine.compact(() => this.timer === null, this.attempts > 0);
-    if (isWhole) this.attempts += 1;
+    if (await compaction) this.attempts += 1;
     else this.mostBytes = Infinity;
     const now = performance.now();
     const looks = Math.min(2 ** this.attempts, MOST_LOOKS);

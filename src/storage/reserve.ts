@@ -8,8 +8,8 @@ import { freeBytesAt } from './disk-space.js';
 export const RESERVE = 'reserve';
 /** What a start and some deletes need in a directory without data. */
 const LEAST_BYTES = 256 * 1024;
-/** What a start may need: a compaction of 116 MiB, which LevelDB begins, and replayed rows. */
-const START_BYTES = 160 * 1024 * 1024;
+/** What a start may need: a compaction of 144 MiB, which LevelDB begins, and replayed rows. */
+const START_BYTES = 192 * 1024 * 1024;
 /** The reserve follows the size of the tables in such steps, so that the file rarely changes. */
 const TABLE_STEP_BYTES = 16 * 1024 * 1024;
 const STEP_BYTES = 1024 * 1024;

@@ -51,8 +51,8 @@ export function typed(error: unknown, path: string): unknown {
 }
 
 /**
- * Returns a failure of the open engine as a StorageError; other errors as is. It is not noted on
- * the disk, because it may pass, and the next start verifies all tables.
+ * Returns a failure of the open engine as a StorageError; other errors as is. It is not noted as
+ * damage, because it may pass: see `suspectTables`.
  */
 export function typedEngineError(error: Error): Error {
   const cause = systemCode(error) === 'FAILED' ? toError(error.cause ?? error) : error;

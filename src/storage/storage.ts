@@ -14,6 +14,7 @@ import { freeBytesAt } from './disk-space.js';
 import { BatchMark } from './engine/batch-mark.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from './engine/engine.js';
 import type { EngineSettings } from './engine/engine.js';
+import { CHECKPOINT_ROWS, loggedRows, SMALL_BYTES } from './engine/restart-reads.js';
 import { TableScrub } from './engine/table-scrub.js';
 import type { LogFiles } from './log/files.js';
 import { DEFAULT_LOG_SETTINGS, Log } from './log/log.js';
@@ -30,6 +31,8 @@ export interface StorageSettings {
   readonly ownsProcess?: boolean;
   /** True if damaged tables are used as they are, although reads may then return older values. */
   readonly trustsTables?: boolean;
+  /** A start verifies the tables if they have at most this size. Default: `SMALL_BYTES`. */
+  readonly verifiedBytes?: number;
   /** Determines the size of the `Reserve`. Default: there is none. */
   readonly minFreeBytes?: number;
   /** Names the running kernel, among whose devices the file system is: see `DiskUse`. */
@@ -60,8 +63,8 @@ export interface StoragePorts {
 const CHECKPOINT_BYTES = sized('checkpoint', 20 * 1024 * 1024);
 const CHECKPOINT_SHARE = 4;
 
-/** Large values count this part, because replaying them takes less time for each byte. */
-const LARGE_SHARE = 1 / 4;
+/** Large values count this part, because a replay looks up fewer rows for each byte. */
+const LARGE_SHARE = 1 / 2;
 
 /**
  * A learner that the log does not reach compares all records. That costs more than a replay of this
@@ -115,7 +118,7 @@ export async function openStorage(
   };
   const opened: { close(): Promise<void> }[] = [];
   try {
-    const { minFreeBytes = 0, trustsTables = false } = settings;
+    const { minFreeBytes = 0, trustsTables = false, verifiedBytes = SMALL_BYTES } = settings;
     await releaseReserve(path, minFreeBytes);
     const directory = await DataDirectory.open(path, settings.ownsProcess);
     opened.push(directory);
@@ -123,7 +126,7 @@ export async function openStorage(
     opened.push(mark);
     const scrub = new TableScrub(join(path, ENGINE), mark, { ...ports, onFatal });
     try {
-      if (!trustsTables) await scrub.checkAll();
+      if (!trustsTables) await scrub.checkAll(verifiedBytes);
     } catch (error) {
       throw error instanceof StorageError ? new DamagedTable(error, directory.identity) : error;
     }
@@ -204,6 +207,8 @@ export class Storage {
   private checkpointedRows = 0;
   /** `Engine.layeredLargeBytes` at the last checkpoint. */
   private checkpointedLarge = 0;
+  /** `Engine.layeredRows` at the last checkpoint. */
+  private checkpointedCount = 0;
   /** End of the log, and the two sizes of rows, at the last complete checkpoint. */
   private durable: { readonly end: number; readonly rows: number; readonly large: number };
   private lastCheckpointBytes = 0;
@@ -278,6 +283,7 @@ export class Storage {
 
   set isShort(isShort: boolean) {
     this.saves = isShort;
+    if (isShort && this.store.isStarting) this.store.resume();
     this.reclaimer.save(isShort);
     this.log.save(isShort);
   }
@@ -364,8 +370,12 @@ export class Storage {
     const largeRows = this.store.layeredLargeBytes - this.checkpointedLarge;
     // These bytes are in the log, too, unless a backfill brought them.
     const large = largeRows + Math.min(largeRows, bytesSinceCheckpoint);
-    if (bytesSinceCheckpoint + rows - (1 - LARGE_SHARE) * large < this.checkpointBytes)
-      return false;
+    const isLong = bytesSinceCheckpoint + rows - (1 - LARGE_SHARE) * large >= this.checkpointBytes;
+    const count = this.store.layeredRows - this.checkpointedCount;
+    // The blocks of a small engine stay in the cache during a replay.
+    const lookups =
+      this.reclaimer.tableBytes > SMALL_BYTES ? loggedRows(count, rows, bytesSinceCheckpoint) : 0;
+    if (!isLong && lookups < CHECKPOINT_ROWS) return false;
     // The rows of a backfill are in no log, and only a checkpoint stores its progress.
     return Math.max(bytesSinceCheckpoint, rows) > this.lastCheckpointBytes * CHECKPOINT_SHARE;
   }
@@ -392,6 +402,7 @@ export class Storage {
     this.checkpointedEnd = end;
     this.checkpointedRows = this.store.layeredBytes;
     this.checkpointedLarge = this.store.layeredLargeBytes;
+    this.checkpointedCount = this.store.layeredRows;
     const included = { end, rows: this.checkpointedRows, large: this.checkpointedLarge };
     // The engine must never be ahead of the log, because a crash could then bring back effects
     // without their entries.

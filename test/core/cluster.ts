@@ -46,6 +46,7 @@ import { countsIn, digestOf, fingerprintOf, pageOf } from '../../src/tools/sim/s
 import { rowOf, viewOf } from './views.js';
 
 export class MapStore implements StateStore {
+  isStarting = false;
   readonly buckets = new Map<BucketId, Map<Key, StoredRecord>>();
 
   /** Keys whose record fails its checksum. */

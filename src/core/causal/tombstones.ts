@@ -145,7 +145,7 @@ export class Tombstones {
     if (isShort && !this.isShort) for (const id of this.buckets.keys()) this.search(id);
     this.isShort = isShort;
     this.owed -= RECORDS_PER_TICK;
-    if (this.owed <= 0 && this.walks.isIdle) this.sweepDue();
+    if (this.owed <= 0 && this.walks.isIdle && !this.host.store.isStarting) this.sweepDue();
     for (const bucket of this.buckets.values()) this.dropTombs(bucket);
   }
 

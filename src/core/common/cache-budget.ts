@@ -2,20 +2,25 @@
 const HEAP = { share: 1 / 4, mostBytes: 256 * 1024 * 1024 } as const;
 /** The share of the engine's blocks. It is small, because the kernel caches their files, too. */
 const BLOCKS = { share: 1 / 16, mostBytes: 32 * 1024 * 1024 } as const;
+/** The share of the indexes and filters of open tables, which take 5 MiB for each GB. */
+const OPEN_TABLES_SHARE = 1 / 8;
 
 /**
  * Divides the memory of a server (`--memory`) between its caches. `rowBytes` is for the records of
- * the storage engine, `blockBytes` for the blocks of its tables, and `cacheBytes` for the
- * `CacheBudget` of all other caches.
+ * the storage engine, `blockBytes` for the blocks of its tables, `openTableBytes` for their indexes
+ * and filters, and `cacheBytes` for the `CacheBudget` of all other caches.
  */
 export function divideMemory(memoryBytes: number): {
   readonly rowBytes: number;
   readonly blockBytes: number;
+  readonly openTableBytes: number;
   readonly cacheBytes: number;
 } {
   const cacheBytes = Math.min(Math.floor(memoryBytes * HEAP.share), HEAP.mostBytes);
   const blockBytes = Math.min(Math.floor(memoryBytes * BLOCKS.share), BLOCKS.mostBytes);
-  return { rowBytes: memoryBytes - cacheBytes - blockBytes, blockBytes, cacheBytes };
+  const openTableBytes = Math.floor(memoryBytes * OPEN_TABLES_SHARE);
+  const rowBytes = memoryBytes - cacheBytes - blockBytes - openTableBytes;
+  return { rowBytes, blockBytes, openTableBytes, cacheBytes };
 }
 
 /** One limit for the caches of all logs and namespaces of a server. */

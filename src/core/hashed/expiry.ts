@@ -131,7 +131,7 @@ export class Expiry {
       if (section.dueMs < (most?.dueMs ?? Infinity)) most = section;
     }
     this.nextMs = most?.dueMs ?? Infinity;
-    if (most === undefined || host.wallMs < most.dueMs) return false;
+    if (most === undefined || host.wallMs < most.dueMs || host.store.isStarting) return false;
     this.sweepSection(most, end);
     return true;
   }

@@ -20,7 +20,7 @@ export class SegmentLoader {
 
   tick(): void {
     const { host } = this;
-    if (this.isLoading || host.now < this.nextMs) return;
+    if (this.isLoading || host.now < this.nextMs || host.store.isStarting) return;
     this.nextMs = host.now + LOOK_MS;
     for (const log of host.running.logs.keys()) {
       const state = this.heldLog(log);

@@ -352,6 +352,8 @@ export const PREFETCHED = 256;
 export interface StateStore {
   /** True while rows that are not in memory should be fetched before their use: see `Fetches`. */
   readonly isSlow: boolean;
+  /** True shortly after the start of a large store. Passes over its records wait meanwhile. */
+  readonly isStarting: boolean;
   /** Takes a row into memory if the disk is fast. Returns false if it is cold: it needs a fetch. */
   warm(row: NeededRow): boolean;
   /** Returns the record, which later writes do not change. Throws DamagedBucket. */

@@ -99,6 +99,7 @@ export class LogReplay {
     };
     this.guarded = {
       isSlow: false,
+      isStarting: false,
       warm: () => true,
       get: (bucket, key) => store.get(bucket, key),
       peek: (bucket, key, isHead) => store.peek(bucket, key, isHead),

@@ -174,6 +174,11 @@ function addStorage(page: MetricsPage, { storage, driver, ...state }: ServerStat
     'Committed data that waits for the storage engine; above 64 MiB writes are limited',
     storage.store.overlayBytes,
   );
+  page.gauge(
+    'kvs_engine_open_table_bytes',
+    'Memory of the indexes and filters of open tables; an eighth of --memory bounds it',
+    storage.store.openTableBytes,
+  );
   page.counter(
     'kvs_engine_compactions_total',
     'Times that the storage engine has merged tables',

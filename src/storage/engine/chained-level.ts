@@ -8,6 +8,16 @@ import { ALL_BATCHES, batchKey, batchOf, CHAIN_KEY } from './rows.js';
 
 const NO_BYTES = Buffer.alloc(0);
 
+/** The options that scripts/leveldb adds. */
+interface PatchedOptions {
+  readonly verifies?: boolean;
+  readonly openTableBytes?: number;
+  /** Size to which level 1 grows in a large database. */
+  readonly firstLevelBytes?: number;
+  /** True if compactions wait for `resumeCompactions`, unless writes would stop. */
+  readonly defersCompactions?: boolean;
+}
+
 /**
  * LevelDB with numbered batches. Its recovery skips damaged parts of a write-ahead file, and
  * accepts a missing one or a short manifest, without an error. These rules show such a loss (D7):
@@ -33,7 +43,7 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
   constructor(
     directory: string,
     private readonly mark?: BatchMark,
-    options?: DatabaseOptions<Buffer, Buffer> & { readonly verifies?: boolean },
+    options?: DatabaseOptions<Buffer, Buffer> & PatchedOptions,
   ) {
     super(directory, {
       ...options,
@@ -67,6 +77,10 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
   countNewTables(): number {
     if (this.status !== 'open') return 0;
     return (this.newTables = Number(this.getProperty('leveldb.num-files-at-level0')));
+  }
+
+  resumeCompactions(): void {
+    if (this.status === 'open') this.getProperty('leveldb.resume-compactions');
   }
 
   private enqueue(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {

@@ -23,6 +23,7 @@ import {
   metaKey,
   placeOf,
   REPLAY_KEY,
+  SHRUNK_KEY,
   UNREAD_KEY,
   VIEW_KEY,
 } from './rows.js';
@@ -125,6 +126,17 @@ export class Checkpoint {
     if (this.isKnown) return;
     const row = encodeBytes(BORN_KEY, new Uint8Array());
     await this.database.commit(this.database.batch().put(BORN_KEY, row));
+  }
+
+  /** See `SHRUNK_KEY`. */
+  get hasShrunk(): boolean {
+    return this.database.getSync(SHRUNK_KEY) !== undefined;
+  }
+
+  setShrunk(hasShrunk: boolean): Promise<void> {
+    const batch = this.database.batch();
+    const row = encodeBytes(SHRUNK_KEY, new Uint8Array());
+    return this.database.commit(hasShrunk ? batch.put(SHRUNK_KEY, row) : batch.del(SHRUNK_KEY));
   }
 
   /** Returns the position that the log must reach; 0 if nothing depends on it. */

@@ -8,13 +8,14 @@ import { RowBatch } from './row-batch.js';
 import { RowPages } from './row-pages.js';
 import { ALL_RECORDS, ALL_VOID, bucketOf, editionOf } from './rows.js';
 import type { ValueFiles } from './value-files.js';
+import { sized } from '../test-sizes.js';
 
-/** Rows that are read in one turn of the event loop. A step ends when it has as many to delete. */
+/** Rows that are read in one turn of the event loop. */
 const ROWS_AT_ONCE = 256;
 /** The iterator stops reading ahead when it has this many bytes. */
 const BYTES_AT_ONCE = 256 * 1024;
 /** Most rows that one step reads. */
-const STEP_ROWS = 4096;
+const STEP_ROWS = sized('clearedRows', 4096);
 
 export interface ClearingCallbacks {
   readonly onFailure: (error: unknown) => void;
@@ -100,7 +101,7 @@ export class ClearedBuckets {
       highWaterMarkBytes: BYTES_AT_ONCE,
     });
     let isLast = false;
-    for (let read = 0; !isLast && read < STEP_ROWS && batch.length < ROWS_AT_ONCE;) {
+    for (let read = 0; !isLast && read < STEP_ROWS && !batch.isFull;) {
       const some = await rows.nextv(ROWS_AT_ONCE);
       for (const [key, row] of some) if (this.isVoid(key)) batch.remove(key, row);
       this.after = some.at(-1)?.[0] ?? this.after;

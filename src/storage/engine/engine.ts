@@ -24,6 +24,7 @@ import {
   type Database,
   flushRows,
   growthBytes,
+  levelsOf,
   openDatabase,
   type StoredCounts,
   tableBytesOf,
@@ -38,6 +39,7 @@ import { SharedReads } from './shared-reads.js';
 import { inKeyOrder, Layer, recordsOf, SORTED_AT_ONCE } from './layer.js';
 import { Housekeeping, TurnQueue } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
+import { deferralMs, loggedRows, mostLayerRows } from './restart-reads.js';
 import { RowLoader } from './row-loader.js';
 import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
@@ -61,6 +63,8 @@ export interface EngineSettings {
   readonly valueFileBytes: number;
   /** Memory for verified blocks of tables, in bytes. */
   readonly blockBytes: number;
+  /** Memory for the indexes and filters of open tables. A read of another table loads both. */
+  readonly openTableBytes: number;
   /** See `StorageSettings`. */
   readonly trustsTables?: boolean;
 }
@@ -68,6 +72,7 @@ export interface EngineSettings {
 export const DEFAULT_ENGINE_SETTINGS: EngineSettings = {
   memoryBytes: sized('caches', 64 * 1024 * 1024),
   blockBytes: sized('caches', 64 * 1024 * 1024) / 8,
+  openTableBytes: sized('caches', 64 * 1024 * 1024) / 4,
   writeBufferBytes: sized('writeBuffer', 16 * 1024 * 1024),
   valueFileBytes: sized('valueFile', 8 * 1024 * 1024),
 };
@@ -100,11 +105,8 @@ const BULK_FROM_LAYERS = 1 / 8;
 
 const TABLE_BYTES = sized('table', 4 * 1024 * 1024);
 const BLOCK_BYTES = sized('block', 4096);
-/**
- * An open table has its index and its filter in memory, about `bytes`. A read of any other table
- * must load both first. LevelDB uses at most a fifth of the file descriptors for all tables.
- */
-const OPEN_TABLES = { least: sized('openTables', 1034), bytes: 32 * 1024 } as const;
+/** Level 1 grows to this number of write buffers, which is what a compaction of level 0 adds. */
+const FIRST_LEVEL_BUFFERS = 4;
 
 /**
  * With 12 tables in level 0, LevelDB accepts no batch. In a large engine that lasts many seconds,
@@ -164,6 +166,14 @@ export class Engine implements StateStore {
   private bytesTaken = 0;
   /** Total `largeBytes` of these layers. */
   private largeTaken = 0;
+  /** Total number of their rows. */
+  private rowsTaken = 0;
+  /** See `mostLayerRows`. `space` keeps it current. */
+  private mostRows = Infinity;
+  /** End of the log when `active` began. */
+  private layerLogEnd = 0;
+  /** Null unless background work waits: see `deferralMs`. */
+  private deferral: NodeJS.Timeout | null = null;
   private waiting: Waiter[] = [];
   /** Counts by bucket. */
   private readonly current = Array.from(
@@ -225,10 +235,9 @@ export class Engine implements StateStore {
       maxFileSize: TABLE_BYTES,
       blockSize: BLOCK_BYTES,
       verifies: settings.trustsTables !== true,
-      maxOpenFiles: Math.max(
-        OPEN_TABLES.least,
-        Math.ceil(settings.memoryBytes / OPEN_TABLES.bytes),
-      ),
+      openTableBytes: settings.openTableBytes,
+      firstLevelBytes: sized('firstLevel', FIRST_LEVEL_BUFFERS * settings.writeBufferBytes),
+      defersCompactions: true,
       writeBufferSize: settings.writeBufferBytes,
     });
     const counts = await openDatabase(database, directory);
@@ -238,7 +247,23 @@ export class Engine implements StateStore {
         throw error;
       },
     );
-    return new Engine(database, values, counts, new RowMemory(settings.memoryBytes), ports);
+    const engine = new Engine(database, values, counts, new RowMemory(settings.memoryBytes), ports);
+    const waitMs = deferralMs(engine.tables().reduce((sum, [, bytes]) => sum + bytes, 0));
+    if (waitMs === 0) engine.resume();
+    else engine.deferral = setTimeout(() => engine.resume(), waitMs).unref();
+    return engine;
+  }
+
+  get isStarting(): boolean {
+    return this.deferral !== null;
+  }
+
+  /** Begins the background work that waits after a start. */
+  resume(): void {
+    if (this.deferral !== null) clearTimeout(this.deferral);
+    this.deferral = null;
+    this.database.resumeCompactions();
+    this.stored.resume();
   }
 
   /** Approximate memory of the rows that are not in the engine yet. */
@@ -250,6 +275,13 @@ export class Engine implements StateStore {
   get compactions(): number {
     const { database } = this;
     return database.status === 'open' ? Number(database.getProperty('leveldb.compactions')) : 0;
+  }
+
+  /** Memory of the indexes and filters of open tables. */
+  get openTableBytes(): number {
+    const { database } = this;
+    if (database.status !== 'open') return 0;
+    return Number(database.getProperty('leveldb.open-table-bytes'));
   }
 
   /** Number of single rows that were read from LevelDB, because memory lacked them. */
@@ -272,6 +304,11 @@ export class Engine implements StateStore {
    */
   get layeredBytes(): number {
     return this.bytesTaken + this.active.cost;
+  }
+
+  /** Number of the rows in `layeredBytes`. */
+  get layeredRows(): number {
+    return this.rowsTaken + this.active.added;
   }
 
   /** The part of `layeredBytes` that large values have, which go into no table. */
@@ -590,6 +627,7 @@ export class Engine implements StateStore {
   /** Sets the function that returns how far the log is durable. */
   follow(end: () => number): void {
     this.stored.logEnd = end;
+    this.layerLogEnd = end();
   }
 
   /** Makes later rows depend on the log as it is now: see `StoredRows.needsLogEnd`. */
@@ -625,6 +663,7 @@ export class Engine implements StateStore {
   async space(): Promise<EngineSpace> {
     const tableBytes = await tableBytesOf(this.database);
     const { records, bytes } = this.stored.total;
+    this.mostRows = mostLayerRows(records, tableBytes, levelsOf(this.database).tables);
     const { bytes: valueBytes, savedBytes } = this.values.use;
     const neededBytes = bytes - savedBytes + records * ROW_BYTES + this.saved.bytes;
     return { tableBytes, neededBytes, valueBytes };
@@ -646,6 +685,7 @@ export class Engine implements StateStore {
 
   /** Writes the rows in memory, then closes. */
   async close(): Promise<void> {
+    if (this.deferral !== null) clearTimeout(this.deferral);
     this.snapshots.releaseAll();
     try {
       await this.settled();
@@ -682,13 +722,21 @@ export class Engine implements StateStore {
   }
 
   private get urgent(): boolean {
-    if (this.active.cost >= DRAIN_BYTES) return true;
+    if (this.active.cost >= DRAIN_BYTES || this.hasManyRows) return true;
     if (this.waiting.length === 0 || this.active.empty) return false;
     return this.waiting.some(({ layer }) => layer > this.layersTaken);
   }
 
+  private get hasManyRows(): boolean {
+    const { active, mostRows } = this;
+    if (active.added < mostRows) return false;
+    const logBytes = this.stored.logEnd() - this.layerLogEnd;
+    return loggedRows(active.added, active.cost, logBytes) >= mostRows;
+  }
+
   /** True if a drain must continue without pauses. */
   private get isBehind(): boolean {
+    if (this.hasManyRows) return true;
     return this.active.bytes >= BEHIND_BYTES || this.waiting.some(({ isUrgent }) => isUrgent);
   }
 
@@ -705,6 +753,8 @@ export class Engine implements StateStore {
         this.layersTaken++;
         this.bytesTaken += this.draining.cost;
         this.largeTaken += this.draining.largeBytes;
+        this.rowsTaken += this.draining.added;
+        this.layerLogEnd = this.stored.logEnd();
         await this.stored.drain(this.draining, () => this.isBehind);
         this.draining = new Layer();
         this.memory.release();

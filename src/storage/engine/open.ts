@@ -83,17 +83,18 @@ export function tablesOf(database: Database): [number, number][] {
   return Array.from(lines, ([, number, bytes]) => [Number(number), Number(bytes)]);
 }
 
-/** Returns the size of all tables, and of those that a compaction of level 0 may merge. */
-function levelsOf(database: Database): { allBytes: number; upperBytes: number } {
+/** Returns the number and size of all tables, and the size that a compaction of level 0 merges. */
+export function levelsOf(database: Database) {
   // Each line has a level, its number of tables, and their size, rounded to MiB.
-  const lines = database.getProperty('leveldb.stats').matchAll(/^ +(\d+) +\d+ +(\d+) /gm);
-  let [upperBytes, allBytes] = [0, 0];
-  for (const [, level, size] of lines) {
+  const lines = database.getProperty('leveldb.stats').matchAll(/^ +(\d+) +(\d+) +(\d+) /gm);
+  let [tables, upperBytes, allBytes] = [0, 0, 0];
+  for (const [, level, count, size] of lines) {
+    tables += Number(count);
     const bytes = (Number(size) + 0.5) * 2 ** 20;
     allBytes += bytes;
     if (Number(level) <= 1) upperBytes += bytes;
   }
-  return { allBytes, upperBytes };
+  return { tables, allBytes, upperBytes };
 }
 
 /** Returns the most space that a flush and the next compaction take before they free any. */

@@ -29,11 +29,6 @@ export class RowBatch implements ValueChanges {
     this.batch = database.batch();
   }
 
-  /** Number of changed rows, without those of large values. */
-  get length(): number {
-    return this.batch.length;
-  }
-
   get isFull(): boolean {
     const { rowBytes, added, replaced } = this;
     return rowBytes >= ROW_BYTES || added.valueBytes >= VALUE_BYTES || replaced.length >= REPLACED;

@@ -36,6 +36,8 @@ export const VIEW_KEY = Buffer.from('v');
 export const UNREAD_KEY = Buffer.from('u');
 /** Present if the engine belongs to its log, absent if it is new because the old one was lost. */
 export const BORN_KEY = Buffer.from('b');
+/** Present while the space of many deleted records has yet to be freed: see `Reclaimer`. */
+export const SHRUNK_KEY = Buffer.from('g');
 /** Position that the log must reach, as it has there that an emptied bucket was dropped. */
 export const LOG_END_KEY = Buffer.from('l');
 /** The highest number that a link to a value file has had. */

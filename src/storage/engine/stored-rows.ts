@@ -48,7 +48,10 @@ export class StoredRows {
     this.counts = new Map(counts);
     const countsOf = (bucket: BucketId): BucketCounts | undefined => this.counts.get(bucket);
     this.voided = new ClearedBuckets(database, values, countsOf, callbacks);
-    // The last process may have ended before all void rows were deleted.
+  }
+
+  /** Deletes the void rows that the last process has left. */
+  resume(): void {
     this.voided.wake();
   }
 

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer';
-import { existsSync } from 'node:fs';
-import { access, constants, open, readdir, readFile } from 'node:fs/promises';
+import { accessSync, constants, existsSync, statSync } from 'node:fs';
+import { open, readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { readFully, realFiles, writeFully } from '../log/files.js';
@@ -14,14 +14,10 @@ const READERS = 3;
 /** The number of a table, and its size in bytes. */
 export type Table = readonly [number, number];
 
-/**
- * Throws if a file of LevelDB cannot be read. LevelDB would skip such a write-ahead file and then
- * delete it, so a passing error would lose its rows. Its own read then comes from the page cache.
- */
+/** Throws if this user may not read a file of LevelDB, which would otherwise show much later. */
 export async function checkReadable(directory: string): Promise<void> {
   for (const name of existsSync(directory) ? await readdir(directory) : []) {
-    const path = join(directory, name);
-    await (name.endsWith('.log') ? readFile(path) : access(path, constants.R_OK));
+    accessSync(join(directory, name), constants.R_OK);
   }
 }
 
@@ -43,9 +39,20 @@ export class TableCheck {
     return this.round.length === 0;
   }
 
-  /** Checks all tables; call it before LevelDB opens them. Names a damaged one, or returns null. */
-  async all(): Promise<string | null> {
+  /**
+   * Checks all tables, or only their sizes if they have more than `mostBytes` together. Call it
+   * before LevelDB opens them. Names a damaged one, or returns null.
+   */
+  async all(mostBytes = Infinity): Promise<string | null> {
     const tables = await this.tables();
+    if (tables.reduce((sum, [, bytes]) => sum + bytes, 0) > mostBytes) {
+      const truncated = tables.find(([number, bytes]) => {
+        const file = statSync(join(this.directory, nameOf(number)), { throwIfNoEntry: false });
+        // LevelDB refuses to open without a table.
+        return file !== undefined && file.size < bytes;
+      });
+      return truncated === undefined ? null : nameOf(truncated[0]);
+    }
     const readers = Array.from({ length: READERS }, () => this.firstDamaged(tables));
     return (await Promise.all(readers)).find((name) => name !== null) ?? null;
   }
@@ -76,7 +83,7 @@ export class TableCheck {
     let memory = Buffer.alloc(0);
     for (let next = tables.pop(); next !== undefined; next = tables.pop()) {
       const [number, bytes] = next;
-      const name = `${String(number).padStart(6, '0')}.ldb`;
+      const name = nameOf(number);
       if (bytes > memory.length) memory = Buffer.allocUnsafeSlow(bytes + (bytes >>> 3));
       try {
         if (await this.isIntact(join(this.directory, name), memory.subarray(0, bytes), pace)) {
@@ -107,4 +114,8 @@ export class TableCheck {
     }
     return true;
   }
+}
+
+function nameOf(table: number): string {
+  return `${String(table).padStart(6, '0')}.ldb`;
 }

@@ -1,3 +1,7 @@
+import { randomInt } from 'node:crypto';
+import { existsSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
 import { ScrubRest } from '../../core/common/scrub-rest.js';
 import { correctedBlocks } from '../leveldb.js';
 import { damaged, remedyFor, StorageError, systemCode, toError } from '../storage-error.js';
@@ -17,11 +21,27 @@ interface ScrubCallbacks {
   readonly onDamage?: (error: StorageError) => void;
 }
 
-/** Checks the engine's tables: all of them before it opens, then in rounds, with rests. */
+/** A file in the engine's directory, which makes the next start verify all tables. */
+const SUSPECT = 'SUSPECT';
+
+/**
+ * Call it when a read of the engine in `directory` has failed. The error may pass, so it proves no
+ * damage. If the note is lost, a read or the scrub finds the damage again.
+ */
+export function suspectTables(directory: string): void {
+  try {
+    writeFileSync(join(directory, SUSPECT), '');
+  } catch {
+    // See above.
+  }
+}
+
+/** Checks the engine's tables: before it opens, then in rounds, with rests. */
 export class TableScrub {
   private readonly tables: TableCheck;
   private readonly rest = new ScrubRest();
   private corrected = correctedBlocks();
+  private isFirstRound = true;
   private timer: NodeJS.Timeout | undefined;
   private step: Promise<void> | null = null;
 
@@ -36,10 +56,17 @@ export class TableScrub {
     });
   }
 
-  /** Throws StorageError DAMAGED if a table is damaged, or was found so before. */
-  async checkAll(): Promise<void> {
-    const name = this.mark.hasDamagedTable ? 'a table' : await this.tables.all();
+  /**
+   * Throws StorageError DAMAGED if a table is damaged, or was found so before. `mostBytes`: see
+   * `TableCheck.all`; it does not apply after `suspectTables`.
+   */
+  async checkAll(mostBytes: number): Promise<void> {
+    const suspect = join(this.directory, SUSPECT);
+    const isSuspect = existsSync(suspect);
+    if (this.mark.hasDamagedTable) throw await this.noted('a table');
+    const name = await this.tables.all(isSuspect ? Infinity : mostBytes);
     if (name !== null) throw await this.noted(name);
+    if (isSuspect) rmSync(suspect);
   }
 
   /**
@@ -47,10 +74,17 @@ export class TableScrub {
    * see `ScrubRest`.
    */
   start(live: () => Table[], uses: () => number, pauseAfter: PauseAfter): void {
+    // The first round begins at any table, because it may take longer than the process lives.
+    const rotated = (): Table[] => {
+      const tables = live();
+      return [...tables.splice(randomInt(tables.length + 1)), ...tables];
+    };
     const begin = (): void => {
       this.reportCorrections();
       if (this.rest.isResting(performance.now(), uses())) return;
-      this.step ??= this.checkNext(live, new Pace(pauseAfter)).finally(() => (this.step = null));
+      const tables = this.isFirstRound ? rotated : live;
+      this.step ??= this.checkNext(tables, new Pace(pauseAfter)).finally(() => (this.step = null));
+      this.isFirstRound = false;
     };
     this.timer = setInterval(begin, STEP.ms).unref();
   }
@@ -77,7 +111,7 @@ export class TableScrub {
     } catch (error) {
       // Other errors, such as too many open files, are no sign of a bad disk.
       if (systemCode(error) !== 'EIO') return;
-      // It may pass, so it is not noted. The next start verifies all tables.
+      // It may pass, so it is not noted as damage: see `suspectTables`.
       const cause = toError(error);
       const message = `A table cannot be read: ${cause.message}. ${remedyFor(cause)}`;
       this.callbacks.onFatal(new StorageError('FAILED', message, { cause }));

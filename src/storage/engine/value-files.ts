@@ -1,12 +1,14 @@
 import type { Buffer } from 'node:buffer';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import type { StoredRecord } from '../../core/common/operation.js';
 import { freeBytesAt } from '../disk-space.js';
 import { toError } from '../storage-error.js';
 import { DiskReads } from './disk-reads.js';
 import type { DatabaseBatch, Database } from './open.js';
+import type { PauseAfter } from './pace.js';
 import {
   ALL_FILES,
   damagedRecord,
@@ -29,13 +31,15 @@ import { entriesIn, isIntactEntry, NewEntries, valueIn } from './value-entries.j
  * Garbage that stays, as a part of the live bytes. A smaller part costs more copies: with 0.8 and
  * overwrites in random order, 0.35 bytes are copied for each written one.
  */
-const GARBAGE = { usual: 0.8, whenShort: 1 / 16 } as const;
+const GARBAGE = { usual: 0.8, whenShort: 1 / 16, compacted: 1 / 128 } as const;
 /** Further garbage that stays, as a part of a complete file. */
 const SLACK = 1 / 8;
 /** Garbage collection leaves the space of this number of files to the log and the engine. */
 const RESERVE_FILES = 4;
 /** The files of a reader that has outlasted this number of unlinked files are not copied. */
 const MOST_UNLINKED = 4;
+/** Interval at which a compaction checks whether the readers that it waits for have ended. */
+const READERS_MS = 100;
 /** Rows that one thread reads in a row, by the speed of the disk. */
 const ROWS_AT_ONCE = { slow: 16, fast: 1024 } as const;
 
@@ -218,6 +222,31 @@ export class ValueFiles {
     this.directory.closeReads();
     this.collectSoon();
     await this.collecting;
+  }
+
+  /** Resolves when the readers that are open now have ended, or when `isDone`. */
+  async readersEnded(isDone: () => boolean): Promise<void> {
+    const { lastReader } = this;
+    while (!isDone() && this.isHeld(0, lastReader)) await sleep(READERS_MS);
+  }
+
+  /** Copies each present file that has garbage, until `isDone`. False: it had too little space. */
+  async compact(isDone: () => boolean, pauseAfter: PauseAfter): Promise<boolean> {
+    const hasGarbage = (number: number): boolean => {
+      const { bytes = 0, liveBytes = 0 } = this.files.get(number) ?? {};
+      const mayCopy = this.state === 'collects' && !this.damaged.has(number);
+      return mayCopy && bytes > (1 + GARBAGE.compacted) * liveBytes;
+    };
+    for (const number of Array.from(this.files.keys()).filter(hasGarbage)) {
+      while (!isDone() && number <= this.lastSpared()) await sleep(READERS_MS);
+      if (isDone()) break;
+      if (!(await this.hasSpaceFor(number))) return false;
+      const beganMs = performance.now();
+      await this.inTurn(async () => hasGarbage(number) && this.evacuate(number));
+      this.collectSoon();
+      await sleep(pauseAfter(performance.now() - beganMs));
+    }
+    return true;
   }
 
   /** Ends garbage collection. The next start continues with it. */

@@ -19,7 +19,7 @@ import { remedyFor, StorageError, systemCode, toError } from '../storage-error.j
 import { sized } from '../test-sizes.js';
 
 export interface LogSettings {
-  /** Size of a segment file. */
+  /** Size of a segment file. A start reads the last one to its end. */
   readonly segmentBytes: number;
   /** Bytes kept for the catch-up of other servers, even if this server no longer needs them. */
   readonly retainBytes: number;
@@ -33,7 +33,7 @@ export interface LogSettings {
 }
 
 export const DEFAULT_LOG_SETTINGS: LogSettings = {
-  segmentBytes: sized('logSegment', 64 * 1024 * 1024),
+  segmentBytes: sized('logSegment', 32 * 1024 * 1024),
   retainBytes: sized('retainedLog', 256 * 1024 * 1024),
 };
 

@@ -149,6 +149,7 @@ function copyAll(records: Records): Records {
  * writes in order. A crash keeps flushed writes and any number of the oldest later ones.
  */
 export class SimulatedStore implements StateStore {
+  readonly isStarting = false;
   private live: Records = new Map();
   private disk: Records = new Map();
   /** Writes that are not flushed yet. */

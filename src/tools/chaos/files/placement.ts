@@ -119,9 +119,7 @@ export class Placement {
     const files = filesOf('last');
     const file = files[random[0]! % files.length]!;
     const path = join(directory, 'data', file);
-    // LevelDB reads a write-ahead file again, which a real disk does not see: see `checkReadable`.
-    const isReadTwice = fault === 'read error' && /^(engine|view)\/N.log$/.test(kind);
-    const prefix = failingCalls(fault, path, isReadTwice ? 1 : 1 + (random[1]! % 2));
+    const prefix = failingCalls(fault, path, 1 + (random[1]! % 2));
     if (prefix.length > 0) return prefix;
     // If the file did not exist then, its predecessor stands for it.
     const copy = `older-${1 + (random[2]! % 2)}`;
