@@ -12,15 +12,18 @@ import { deferred } from '../runtime/deferred.js';
 import type { RunningServer, ServerOptions } from './server-process.js';
 import { sized, SIZES_SEED } from '../storage/test-sizes.js';
 
+/** LevelDB's texts for a file that it has, but cannot read. */
+const FAILED_READ = /^Corruption: (?!\d+ missing)|^IO error: .*\.ldb: Input\/output error/;
+
 /** Starts a server. Resolves when it belongs to a cluster and serves. Throws typed errors. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
   await loadEngine((line) => options.log.warn(line));
   try {
     return await start(options).catch((thrown: unknown) => {
-      // Only a verification of all tables shows whether the damage allows `--if-damaged auto`.
-      const isOfTable = /^Corruption: (?!\d+ missing)/.test(causeOf(thrown).message);
-      if (!isOfTable || options.ifDamaged !== 'auto') throw thrown;
-      return start(options, Infinity);
+      // A start does not verify the tables of a large engine. It must now, to name the remedy.
+      if (!FAILED_READ.test(causeOf(thrown).message)) throw thrown;
+      suspectTables(join(options.dataDir, ENGINE));
+      return start(options);
     });
   } catch (thrown) {
     const error = typedEngineError(toError(thrown));
@@ -43,8 +46,7 @@ async function shouldReplace(error: Error, options: ServerOptions): Promise<bool
   return isReplaceable(error.identity, parseAddresses(options.leader, LEADER_PORT), options);
 }
 
-/** `verifiedBytes`: see `StorageSettings`. */
-async function start(options: ServerOptions, verifiedBytes?: number): Promise<RunningServer> {
+async function start(options: ServerOptions): Promise<RunningServer> {
   const leaders = parseAddresses(options.leader, LEADER_PORT);
   const { promise: failed, resolve: end } = deferred<Error>();
   const fail = (error: Error): void => {
@@ -58,7 +60,6 @@ async function start(options: ServerOptions, verifiedBytes?: number): Promise<Ru
     ...scaled,
     log: { ...scaled.log, checksPath: options.checksLogPath === true },
     engine: { ...scaled.engine, memoryBytes: rowBytes, blockBytes, openTableBytes },
-    ...(verifiedBytes !== undefined && { verifiedBytes }),
     ownsProcess: true,
     minFreeBytes: options.minFreeBytes,
     machine: thisMachine(),

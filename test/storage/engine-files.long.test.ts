@@ -11,9 +11,10 @@ import { describe, expect, jest, test } from '@jest/globals';
 import { DamagedBucket } from '../../src/core/protocol/outbox.js';
 import { deferred } from '../../src/runtime/deferred.js';
 import { DEFAULT_ENGINE_SETTINGS } from '../../src/storage/engine/engine.js';
-import { StorageError } from '../../src/storage/storage-error.js';
-import { openStorage, type Storage } from '../../src/storage/storage.js';
-import { logged, meta, noFatal, temporaryDirectory, view } from './support.js';
+import { suspectTables } from '../../src/storage/engine/table-scrub.js';
+import { StorageError, toError, typedEngineError } from '../../src/storage/storage-error.js';
+import { DamagedTable, openStorage, Storage } from '../../src/storage/storage.js';
+import { logged, meta, noFatal, pageAfter, temporaryDirectory, view } from './support.js';
 
 jest.setTimeout(300_000);
 
@@ -32,6 +33,16 @@ type Files = Iterable<readonly [string, Buffer | null]>;
 function open(path: string): Promise<Storage> {
   return openStorage(path, SETTINGS, { onFatal: noFatal });
 }
+
+/** Opens the storage as if it were too large for a verification of its tables. */
+function openLarge(path: string): Promise<Storage> {
+  return openStorage(path, { ...SETTINGS, verifiedBytes: 0 }, { onFatal: () => undefined });
+}
+
+const isDamaged = (error: unknown): boolean => {
+  const typed = typedEngineError(toError(error));
+  return typed instanceof StorageError && typed.code === 'DAMAGED';
+};
 
 /** Returns a value that does not compress. One in a hundred goes into a value file. */
 function valueOf(key: number, round: number): Buffer {
@@ -123,6 +134,32 @@ async function outcomeAt(path: string): Promise<string> {
   return outcome;
 }
 
+/** Like `outcomeAt`, with a scan, and without a verification at the start. */
+async function outcomeOfLarge(path: string): Promise<string> {
+  const storage = await openLarge(path).catch((error: unknown) => toError(error));
+  if (!(storage instanceof Storage)) return isDamaged(storage) ? 'refused' : String(storage);
+  const { store } = storage;
+  const isRight = (key: number, value: Uint8Array = Buffer.alloc(0)): boolean =>
+    valueOf(key, (key % ROUNDS) + 1).equals(value);
+  const reads = Array.from({ length: KEYS }, (_, key) => async () => {
+    return isRight(key, store.get(1, `key${key}`)?.value);
+  });
+  reads.push(async () => {
+    const { records } = await store.scan(pageAfter(1, '', 2 * KEYS, 1e9));
+    const areRight = records.every(({ key, value }) => isRight(Number(key.slice(3)), value));
+    return areRight && records.length === KEYS;
+  });
+  let outcome = 'right';
+  for (const read of reads) {
+    const result = await read().catch((error: unknown) => toError(error));
+    if (result === true) continue;
+    outcome = result !== false && isDamaged(result) ? 'a failed read' : `wrong: ${String(result)}`;
+    if (outcome !== 'a failed read') break;
+  }
+  await storage.close().catch(() => undefined);
+  return outcome;
+}
+
 function restore(path: string, files: Files): void {
   for (const [name, bytes] of new Map(files)) {
     mkdirSync(dirname(join(path, name)), { recursive: true });
@@ -156,6 +193,25 @@ describe.each(['a clean stop', 'a kill'])('after %s', (end) => {
       }
     }
     expect(wrong).toEqual([]);
+  });
+
+  test('damage to a table that no start verifies gives the right values or a typed error', async () => {
+    const { older, last } = await history(end);
+    const outcomes = new Set<string>();
+    for (const [name, bytes] of Array.from(last).filter(([one]) => one.endsWith('.ldb'))) {
+      for (const [fault, damaged] of faultsOf(name, bytes, older)) {
+        const path = await temporaryDirectory();
+        restore(path, [...last, [name, damaged]]);
+        const outcome = await outcomeOfLarge(path);
+        if (/^(missing|truncated)/.test(fault))
+          expect([fault, outcome]).toEqual([fault, 'refused']);
+        outcomes.add(outcome);
+        if (outcome !== 'a failed read') continue;
+        suspectTables(join(path, 'engine'));
+        await expect(openLarge(path)).rejects.toBeInstanceOf(DamagedTable);
+      }
+    }
+    expect(outcomes).toEqual(new Set(['right', 'refused', 'a failed read']));
   });
 
   test('an older directory of the engine is refused', async () => {
@@ -220,7 +276,7 @@ test('a start that cannot read the write-ahead file keeps it', async () => {
   restore(path, [...last, [name, null]]);
   // A directory can be opened, but not read.
   mkdirSync(join(path, name));
-  expect(await outcomeAt(path)).toMatch(/EISDIR/);
+  expect(await outcomeAt(path)).toMatch(/Is a directory/);
   rmSync(join(path, name), { recursive: true });
   restore(path, [[name, bytes]]);
   expect(await outcomeAt(path)).toBe('right');

@@ -57,6 +57,38 @@ test.each([
   await storage.close();
 });
 
+test.each([
+  ['a move', false, (store: Engine) => store.clear(0)],
+  ['a move and a restart', true, (store: Engine) => store.clear(0)],
+  ['deletes', false, (store: Engine) => KEYS.forEach((key) => store.remove(0, key))],
+])(
+  '80 %% of the space of a fifth of the records is freed after %s',
+  async (_, restarts, shrink) => {
+    const path = await temporaryDirectory();
+    let storage = await open(path);
+    for (const [at, key] of KEYS.entries()) {
+      // Half of each value compresses, so the tables are smaller than their live records.
+      const bytes = at % 21 === 0 ? 20_000 : 1000;
+      const value = Buffer.concat([randomBytes(bytes / 2)], bytes);
+      storage.store.put(at % 5, { key, value, version: 1 });
+    }
+    await storage.close();
+    storage = await open(path);
+    const peak = engineBytes(path);
+    shrink(storage.store);
+    if (restarts) {
+      await waitFor('the note', 50_000, () => storage.store.saved.hasShrunk);
+      await storage.close();
+      storage = await open(path);
+    }
+    await waitFor('the space', 50_000, () => engineBytes(path) < (1 - 0.8 / 5) * peak);
+    await waitFor('the end', 50_000, () => !storage.store.saved.hasShrunk);
+    const kept = KEYS.filter((key, at) => storage.store.get(at % 5, key) !== undefined);
+    expect(kept).toEqual(KEYS.filter((_key, at) => at % 5 > 0));
+    await storage.close();
+  },
+);
+
 test('the measured use is that of the files, and data without garbage is not compacted', async () => {
   const path = await temporaryDirectory();
   let storage = await open(path);
@@ -119,6 +151,7 @@ test('garbage that stays on a short disk is compacted thoroughly, at growing int
   const compact = jest.fn<Engine['compact']>().mockResolvedValue(true);
   const engine = {
     values: { collect: () => undefined },
+    saved: { hasShrunk: false },
     space: () => Promise.resolve({ tableBytes: 1e9, neededBytes: 0, valueBytes: 0 }),
     removeReplacedTables: () => Promise.resolve(),
     layeredBytes: 0,

@@ -2,7 +2,7 @@
 const HEAP = { share: 1 / 4, mostBytes: 256 * 1024 * 1024 } as const;
 /** The share of the engine's blocks. It is small, because the kernel caches their files, too. */
 const BLOCKS = { share: 1 / 16, mostBytes: 32 * 1024 * 1024 } as const;
-/** The share of the indexes and filters of open tables, which take 5 MiB for each GB. */
+/** The share of the indexes and filters of open tables, which take 8 MiB for each GB. */
 const OPEN_TABLES_SHARE = 1 / 8;
 
 /**

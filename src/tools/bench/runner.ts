@@ -27,8 +27,8 @@ export interface Scenario<Own = unknown> {
   readonly statedOptions?: readonly string[];
   /** Describes the duration or the size of a round, as "2 s". */
   extentOf?(settings: Own): string;
-  /** Returns a table of derived figures, in Markdown. */
-  summaryOf?(samples: readonly Sample[]): string;
+  /** Returns a table of derived figures, in Markdown, if the samples have any. */
+  summaryOf?(samples: readonly Sample[]): string | undefined;
   /** Adds samples to `runner`. Throws if it cannot continue. */
   measure(runner: Runner, settings: Settings & Own): Promise<void>;
 }

@@ -7,6 +7,7 @@ import { COLD } from './cold.js';
 import { type Comparison, comparison } from './comparison.js';
 import { ADD_SERVER, DRAIN_SERVER, KILL_PRIMARY, RESTART_SERVER } from './events.js';
 import { LARGE } from './large/beyond-memory.js';
+import { CAPACITY } from './large/capacity.js';
 import { LARGE_ETCD } from './large/etcd-store.js';
 import { MOVES } from './large/moves.js';
 import { OVERWRITES } from './large/overwrites.js';
@@ -197,6 +198,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   overwrites: OVERWRITES,
   production: PRODUCTION,
   large: LARGE,
+  capacity: CAPACITY,
   'large-etcd': LARGE_ETCD,
   cold: COLD,
   weather: WEATHER,

@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
 
@@ -150,8 +150,8 @@ export class LocalCluster extends ProcessCluster {
     });
   }
 
-  /** Runs the real `kvs-client` against this cluster. */
-  async client(args: readonly string[], input: string | Uint8Array = ''): Promise<Ran> {
+  /** Starts the real `kvs-client` against this cluster. */
+  spawnClient(args: readonly string[]): ChildProcessWithoutNullStreams {
     const { clientEnvironment, certsDir } = this.options;
     const identity = certsDir === undefined ? {} : { KVS_CERTS_DIR: certsDir };
     const env = environment({
@@ -160,7 +160,12 @@ export class LocalCluster extends ProcessCluster {
       ...identity,
       ...clientEnvironment,
     });
-    const child = spawn(process.execPath, [join(BIN, 'kvs-client.js'), ...args], { env });
+    return spawn(process.execPath, [join(BIN, 'kvs-client.js'), ...args], { env });
+  }
+
+  /** Runs the real `kvs-client` against this cluster. */
+  async client(args: readonly string[], input: string | Uint8Array = ''): Promise<Ran> {
+    const child = this.spawnClient(args);
     const stdout: Buffer[] = [];
     const stderr: Buffer[] = [];
     child.stdout.on('data', (chunk: Buffer) => stdout.push(chunk));

@@ -16,9 +16,9 @@ const KEYS = Array.from({ length: 40 }, (_, at) => `key ${at}`);
 test('the shares of the caches add up to the memory of the server', () => {
   const shares = [64, 1000, 8192].map((memory) => divideMemory(memory * MIB));
   expect(shares.map((parts) => Object.values(parts).map((bytes) => bytes / MIB))).toEqual([
-    [44, 4, 16],
-    [718, 32, 250],
-    [7904, 32, 256],
+    [36, 4, 8, 16],
+    [593, 32, 125, 250],
+    [6880, 32, 1024, 256],
   ]);
 });
 

@@ -6,6 +6,8 @@ import { cpuMs, type Figures } from '../figures.js';
 import { bytesAt } from '../usage.js';
 
 export const POLL_MS = 250;
+/** What a restart after a kill may read (docs/decisions/0048). */
+export const MOST_RESTART_BYTES = 200e6;
 const START_MS = 600_000;
 
 /** Returns the duration of `work`, and what the server has used meanwhile. It may restart. */
@@ -31,6 +33,13 @@ export async function restart(server: Daemon): Promise<void> {
   await server.kill();
   server.spawn(['--listen', listen]);
   await server.ready(START_MS);
+}
+
+/** Returns what the process has read, also from the page cache, and has sent to the disk. */
+export function ioOf({ pid }: Daemon): { readBytes: number; writtenBytes: number } {
+  const text = readFileSync(`/proc/${pid}/io`, 'utf8');
+  const field = (name: string): number => Number(RegExp(`^${name}: (\\d+)`, 'm').exec(text)![1]);
+  return { readBytes: field('rchar'), writtenBytes: field('write_bytes') };
 }
 
 /** Without the write-ahead log and the reserve. */

@@ -127,7 +127,7 @@ function faultsOf(samples: readonly Sample[]): string[] {
 /** Names the rows of each result if there are several. A row's name ends at its colon. */
 function sourcesOf(name: string, all: readonly Result[], labelOf: (machine: string) => string) {
   const lines = all.map((result) => {
-    const rows = namesIn(result.samples, 'row').map((row) => row.split(':')[0]);
+    const rows = [...new Set(namesIn(result.samples, 'row').map((row) => row.split(':')[0]))];
     const source = sourceOf(result, labelOf(result.machine));
     return all.length > 1 ? `${source} (${rows.join(', ')})` : source;
   });

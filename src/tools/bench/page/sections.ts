@@ -46,7 +46,7 @@ Most rows have 100,000 keys and 64 callers with \`callOrder: false\`. A lock has
     notes: `One server has a hard memory limit, which includes the page cache. 256 callers write
 random values of 1 KiB in random order. The mixed load has 64 callers: 50 % gets, 45 % sets and 5 %
 scans of 10 records. Every answer is checked. The last two rows show the second server.`,
-    omitted: /^write up to [235689] GB/,
+    omitted: /^write up to [235689] GB|^[\d.]+ GB: /,
     table: ['perSecond', 'seconds', 'p99Ms', 'longestMs', 'memoryMiB', 'failed'],
   },
   millions: {
