@@ -197,9 +197,9 @@ describe('storage', () => {
       return storage.checkpoint(new Map([[1, { ...meta(sequence), dedup }]]), view(1));
     };
     // Each its own row, then one row again and again.
-    expect(await writesUntilDue(String)).toBe(42);
+    expect(await writesUntilDue(String)).toBe(21);
     await save('c');
-    expect(await writesUntilDue(() => 'hot')).toBe(22);
+    expect(await writesUntilDue(() => 'hot')).toBe(21);
     await save('c'.repeat(12e6));
     expect(await writesUntilDue(String)).toBe(48);
     await storage.close();

@@ -15,7 +15,7 @@ const ROWS_AT_ONCE = 256;
 /** The iterator stops reading ahead when it has this many bytes. */
 const BYTES_AT_ONCE = 256 * 1024;
 /** Most rows that one step reads. */
-const STEP_ROWS = sized('clearedRows', 4096);
+const STEP_ROWS = sized('clearedRows', 8192);
 
 export interface ClearingCallbacks {
   readonly onFailure: (error: unknown) => void;

@@ -159,7 +159,10 @@ export async function compactRows(
     await removeReplacedTables(database);
     const tables = database.countNewTables() + 2;
     const mostBytes = await compactionBytes(database);
-    return (await freeBytesAt(database.location)) >= Math.min(mostBytes, tables * NEW_TABLE_BYTES);
+    // Level 1 of a large engine exceeds the two further tables.
+    const firstBytes = levelsOf(database).upperBytes + NEW_TABLE_BYTES;
+    const neededBytes = Math.min(mostBytes, Math.max(firstBytes, tables * NEW_TABLE_BYTES));
+    return (await freeBytesAt(database.location)) >= neededBytes;
   };
   if (!(await hasSpace())) return false;
   await flushRows(database);

@@ -19,6 +19,8 @@ const INDEX_BYTES = sized('layerIndexes', 12 * 1024 * 1024);
 const INDEX = { perRecord: 1.25, perByte: 0.003 } as const;
 /** Tables that a lookup opens. Those of the higher levels are few, and shared by many lookups. */
 const OPENED_PER_ROW = 2;
+/** Each layer costs two flushes. */
+const LEAST_LAYER_ROWS = 64;
 
 /** Returns how long compactions and passes over the records wait after a start. */
 export function deferralMs(tableBytes: number): number {
@@ -33,7 +35,7 @@ export function deferralMs(tableBytes: number): number {
 export function mostLayerRows(records: number, tableBytes: number, tables: number): number {
   const indexBytes = INDEX.perRecord * records + INDEX.perByte * tableBytes;
   if (indexBytes <= INDEX_BYTES) return Infinity;
-  return (INDEX_BYTES * tables) / indexBytes / OPENED_PER_ROW;
+  return Math.max(LEAST_LAYER_ROWS, (INDEX_BYTES * tables) / indexBytes / OPENED_PER_ROW);
 }
 
 /**
