@@ -393,10 +393,9 @@ export class Driver implements Outbox {
   private delayMsOf({ operation, forwardedTo }: ServedRequest): number {
     if (forwardedTo !== 0 || isRead(operation.kind) || operation.ordered?.type === 'renew')
       return 0;
-    const { store } = this.storage;
-    const { backlog } = store;
+    const { store, backlog } = this.storage;
     if (backlog === 0) return 0;
-    // This write waits for compactions, so they must not wait after a start.
+    // This write may wait for compactions, so they must not wait after a start.
     if (store.isStarting) store.resume();
     return this.writeDelay.next(memoryOf(operation), backlog, monotonicMs());
   }

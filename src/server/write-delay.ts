@@ -6,15 +6,15 @@ const MOST_MS = 1000;
 const STEP_MS = 25;
 
 /**
- * Delays the answers to writes while compactions are behind, so that writers slow down long before
- * they are refused (compare RocksDB's delayed write rate). Reads, replication and heartbeats do not
- * wait.
+ * Delays the answers to writes while compactions or checkpoints are behind, so that writers slow
+ * down long before they are refused (compare RocksDB's delayed write rate). Reads, replication and
+ * heartbeats do not wait.
  */
 export class WriteDelay {
   /** When the rate allows the last answer, monotonic ms. */
   private dueMs = 0;
 
-  /** Returns the delay of an answer, ms. Each unit of `Engine.backlog` halves the rate. */
+  /** Returns the delay of an answer, ms. Each unit of `Storage.backlog` halves the rate. */
   next(bytes: number, backlog: number, now: number): number {
     const costMs = (bytes / FIRST_BYTES_PER_MS) * 2 ** backlog;
     this.dueMs = Math.min(now + MOST_MS, Math.max(now, this.dueMs) + costMs);

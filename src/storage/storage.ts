@@ -67,6 +67,12 @@ const CHECKPOINT_SHARE = 4;
 const LARGE_SHARE = 1 / 2;
 
 /**
+ * Writes are delayed while a checkpoint is under way, and a restart would replay more log than
+ * this. Each further `step` of it halves their rate.
+ */
+const LONG_REPLAY = { bytes: sized('longReplay', 36 * 1024 * 1024), step: 1 / 16 } as const;
+
+/**
  * A learner that the log does not reach compares all records. That costs more than a replay of this
  * share of their size. The bound is for the index of the log, which is in memory.
  */
@@ -361,6 +367,16 @@ export class Storage {
   /** Bytes appended since the last checkpoint began, which a restart may have to replay. */
   get bytesSinceCheckpoint(): number {
     return this.log.end - this.checkpointedEnd;
+  }
+
+  /** `Engine.backlog`, plus how far a checkpoint that is under way is behind the writes. */
+  get backlog(): number {
+    const { store, durable, checkpointedEnd } = this;
+    if (checkpointedEnd === durable.end) return store.backlog;
+    const { bytes, step } = LONG_REPLAY;
+    // A large checkpoint begins late: see `CHECKPOINT_SHARE`.
+    const mostEnd = Math.max(durable.end + bytes, checkpointedEnd + bytes / 4);
+    return store.backlog + Math.max(0, this.log.end - mostEnd) / (step * bytes);
   }
 
   /** True if a checkpoint is worth its cost. */

@@ -28,6 +28,7 @@ const RANGES = {
   logSegment: [64 * KIB, 1024 * KIB],
   retainedLog: [1024 * KIB, 4096 * KIB],
   checkpoint: [64 * KIB, 1024 * KIB],
+  longReplay: [2048 * KIB, 8192 * KIB],
   replay: [64 * KIB, 1024 * KIB],
   scanRows: [32, 256],
   scanPage: [16 * KIB, 64 * KIB],

@@ -205,6 +205,23 @@ describe('storage', () => {
     await storage.close();
   });
 
+  test('writes are delayed while a checkpoint is so far behind that a replay would be long', async () => {
+    const storage = await open(await temporaryDirectory());
+    let sequence = 0;
+    const write = (megabytes: number): void => {
+      storage.append(logged(1, ++sequence, 'v'.repeat(megabytes * 1e6)));
+    };
+    write(20);
+    const checkpoint = storage.checkpoint(new Map([[1, meta(1)]]), view(1));
+    write(10);
+    expect(storage.backlog).toBe(0);
+    write(15);
+    expect(storage.backlog).toBeGreaterThan(2);
+    await checkpoint;
+    expect(storage.backlog).toBe(0);
+    await storage.close();
+  });
+
   test('a checkpoint while entries come in replays them all', async () => {
     const path = await temporaryDirectory();
     let storage = await open(path);

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
+import { MemberState } from '../../../src/core/view/view.js';
 import { SMALL_BYTES } from '../../../src/storage/engine/restart-reads.js';
 import { inParallel } from '../../../src/tools/harness/etcd-requests.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
@@ -54,7 +55,9 @@ test('a server starts with a damaged table, exits when it reads it, and then mak
   // A read finds the block if the victim is primary, and a scrub otherwise.
   await waitFor('the exit', 120_000, () => !victim.alive);
   expect(victim.logTail()).toMatch(/DAMAGED: /);
-  await cluster.settled(2);
+  await cluster.waitForStatus('the failover', 60_000, ({ members }) => {
+    return members.some(({ member }) => member?.id === id && member.state !== MemberState.Up);
+  });
   victim.spawn();
   await victim.ready();
   expect(victim.ports!.id).not.toBe(id);
