@@ -173,8 +173,8 @@ class Operations {
     const { members } = await cluster.settled(2, MOVE_MS);
     const taken = members.find(({ member }) => member?.id === id)!.buckets;
     const movedBytes = (this.bytes * taken) / members.reduce((sum, one) => sum + one.buckets, 0);
+    const freed = (): number => (before - dataBytes(server)) / movedBytes;
     await this.step(row, server, async () => {
-      const freed = (): number => (before - dataBytes(server)) / movedBytes;
       const untilMs = performance.now() + FREED.ms + FREED.msPerByte * this.bytes;
       while (freed() < FREED.part && performance.now() < untilMs) await pause(POLL_MS);
       return { freedPercent: 100 * freed() };
