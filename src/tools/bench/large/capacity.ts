@@ -44,7 +44,8 @@ export const CAPACITY: Scenario<Options> = {
         };
         const step = stepsOf(runner, round);
         const records = new CheckedRecords(client, Math.ceil(bytes / value), value);
-        await step('write', server, (calls) => records.fill(calls, shuffled(records.records)));
+        const order = shuffled(records.records);
+        await step('write', server, (calls) => records.fill(calls, order));
         const some = shuffled(records.records).subarray(0, OVERWRITTEN * records.records);
         await step('overwrite a tenth', server, (calls) => records.overwrite(calls, some));
         checkMemory();
@@ -55,7 +56,8 @@ export const CAPACITY: Scenario<Options> = {
           if (readBytes > MOST_RESTART_BYTES) runner.fail(`a restart has read ${size(readBytes)}`);
           return { readMegabytes: readBytes / 1e6 };
         });
-        await step('get every record', server, (calls) => records.getAll(calls));
+        // In the order of the writes, because the value files are then read sequentially.
+        await step('get every record', server, (calls) => records.getAll(calls, order));
         const found = await client.count();
         if (found !== records.records) runner.fail(`${found} of ${records.records} were counted`);
         checkMemory();

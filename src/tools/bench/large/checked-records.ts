@@ -123,8 +123,8 @@ export class CheckedRecords {
     });
   }
 
-  async getAll(calls: Calls): Promise<void> {
-    await inParallel(this.records, CALLERS.gets, (at) => calls.make(() => this.get(at)));
+  async getAll(calls: Calls, order: Uint32Array): Promise<void> {
+    await inParallel(order.length, CALLERS.gets, (at) => calls.make(() => this.get(order[at]!)));
   }
 
   /** Runs a mixed load of at most 200 ops/s until `end`. */
