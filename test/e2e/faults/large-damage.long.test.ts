@@ -61,6 +61,7 @@ test('a server starts with a damaged table, exits when it reads it, and then mak
   victim.spawn();
   await victim.ready();
   expect(victim.ports!.id).not.toBe(id);
+  await client.admin.servers.remove(id);
   await cluster.settled(3);
   await check();
 });
