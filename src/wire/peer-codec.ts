@@ -12,17 +12,11 @@ import * as wire from './gen/kvs/v1/peer.js';
 import { ProtobufReader } from './protobuf-reader.js';
 import type { ProtobufWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
-import {
-  isPlainRequest,
-  readVoteRequest,
-  VOTE_REQUEST,
-  writeVoteRequest,
-} from './vote-request-codec.js';
 
 /**
  * Converts the messages of a `SendRequest` directly between bytes and core types, as declared in
  * `proto/kvs/v1/peer.proto`. Prepares, their acknowledgements and the records of snapshots are
- * converted here, and vote requests nearby. Everything else is converted by the generated code.
+ * converted here. Everything else is converted by the generated code.
  */
 
 /** Tags: field number times eight, plus the wire type (0 a number, 2 bytes). */
@@ -47,9 +41,7 @@ export function writePeerMessage(out: ProtobufWriter, message: PeerMessage): voi
   if (message.type === 'prepare') writePrepare(out, message);
   else if (message.type === 'prepareAck') writeAck(out, message);
   else if (message.type === 'copyPage' && message.damaged.length === 0) writePage(out, message);
-  else if (message.type === 'voteRequest' && isPlainRequest(message)) {
-    writeVoteRequest(out, Tag.messages, message);
-  } else {
+  else {
     const bytes = wire.PeerMessage.encode(peerMessageToWire(message)).finish();
     out.reserve(bytes.length + OVERHEAD_BYTES);
     out.message(Tag.messages, bytes);
@@ -165,11 +157,6 @@ function readMessage(input: ProtobufReader): PeerMessage {
   }
   input.at = at;
   checkNext('PeerMessage', input);
-  input.at = at;
-  if (input.varint() === VOTE_REQUEST && input.lengthEnd() === end) {
-    const request = readVoteRequest(input);
-    if (request !== null) return request;
-  }
   input.at = end;
   return peerMessageFromWire(decoded(wire.PeerMessage, input.buffer.subarray(at, end)));
 }

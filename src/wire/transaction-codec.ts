@@ -59,7 +59,7 @@ function writeGroup(out: ProtobufWriter, { name, members, versions }: GroupBody)
   out.end(start, guess);
 }
 
-export function writeMember(out: ProtobufWriter, tag: number, member: GroupMember): void {
+function writeMember(out: ProtobufWriter, tag: number, member: GroupMember): void {
   out.reserve(OVERHEAD_BYTES + member.client.length);
   const start = out.begin(tag, MEMBER_BYTES);
   out.binary(10, member.client);
@@ -160,13 +160,13 @@ function readGroup(input: ProtobufReader): GroupBody | null {
 }
 
 /** Appends a packed list whose tag was just read. */
-export function readNumbers(input: ProtobufReader, numbers: number[]): void {
+function readNumbers(input: ProtobufReader, numbers: number[]): void {
   const end = input.lengthEnd();
   while (input.at < end) numbers.push(input.varint());
 }
 
 /** Reads a member whose tag was just read. Returns null if the generated code must decode it. */
-export function readMember(input: ProtobufReader): GroupMember | null {
+function readMember(input: ProtobufReader): GroupMember | null {
   const end = input.lengthEnd();
   const one = { client: '', clientSequence: 0, resolvedBelow: 0, home: 0, writes: 0, deleted: 0 };
   while (input.at < end) {
