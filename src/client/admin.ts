@@ -5,7 +5,7 @@ import type { Key } from '../core/common/ids.js';
 import { LIMITS } from '../core/common/limits.js';
 import { replicasOf, shardOfBucket } from '../core/view/copies.js';
 import { machinesOf } from './health.js';
-import { bucketOf } from '../core/view/key-location.js';
+import { bucketOf, tagOf } from '../core/view/key-location.js';
 import {
   DEFAULT_NAMESPACE,
   isNamed,
@@ -383,17 +383,20 @@ function statusOf(status: GetStatusResponse): api.ClusterStatus {
   };
 }
 
-function locationOf({ number }: Namespace, key: Key, view: View): api.Location {
+function locationOf({ number, history }: Namespace, key: Key, view: View): api.Location {
   if (number === 0 && isNamed(key)) {
     throw KvsError.ofCode(
       Code.Invalid,
       'keys that begin with the bytes ff ff are reserved for namespaces',
     );
   }
-  const bucket = bucketOf(keyIn(number, key), view);
+  const stored = keyIn(number, key);
+  const bucket = bucketOf(stored, view);
+  const tag = history === undefined ? Buffer.from(tagOf(stored), 'latin1').toString() : '';
   const { epoch = 0, replicas: servers = [] } = view.rows[bucket] ?? {};
   const replicas = servers.map((ordinal) => view.members.get(ordinal)?.address ?? '?');
   const { shardCount } = view.parameters;
   const shard = shardOfBucket(view, bucket);
-  return { bucket, ...(shardCount > 0 && { shard }), epoch, primary: replicas[0] ?? '?', replicas };
+  const place = { ...(tag !== '' && { tag }), bucket, ...(shardCount > 0 && { shard }) };
+  return { ...place, epoch, primary: replicas[0] ?? '?', replicas };
 }

@@ -3,6 +3,7 @@ import process from 'node:process';
 
 import type { Operation } from '../core/common/operation.js';
 import { OperationKind } from '../core/common/operation-kinds.js';
+import { hashedPart } from '../core/view/key-location.js';
 import { isOrdered } from '../core/view/namespace.js';
 import { cpuLimit } from './cpu-limit.js';
 
@@ -59,11 +60,13 @@ export class CpuLoad {
 
   /**
    * More primaries divide the reads, but not those of one ordered namespace. Each replica still
-   * takes every write, in smaller batches, and transactions begin to span logs.
+   * takes every write, in smaller batches, and transactions without a hash tag begin to span logs.
    */
-  onOperation({ kind, key, writes }: Operation): void {
-    if (kind === OperationKind.GetR || (writes?.length ?? 0) > 1) this.gain -= TRANSACTION_READS;
-    else if (!isOrdered(key)) this.gain += kind === OperationKind.Get ? 1 : -1;
+  onOperation({ kind, key, writes, reads }: Operation): void {
+    // The first and the last key stand for all.
+    const last = writes?.at(-1)?.key ?? reads?.keys.at(-1);
+    if (last !== undefined && hashedPart(last) !== hashedPart(key)) this.gain -= TRANSACTION_READS;
+    else if (!isOrdered(key)) this.gain += kind === OperationKind.Get || reads !== null ? 1 : -1;
   }
 
   /** Call at least every second. */

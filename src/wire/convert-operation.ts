@@ -181,6 +181,7 @@ export function resultToWire(result: Result, id: number): wire.OperationResult {
     detail: result.detail,
     records: result.records.map(recordToWire),
     more: result.more,
+    passed: fromBinary(result.passed),
     participants: result.participants,
     count: result.count,
     ttlMs: result.ttlMs,
@@ -209,6 +210,7 @@ export function resultFromWire(result: wire.OperationResult): Result {
   draft.detail = result.detail;
   draft.records = result.records.length === 0 ? NO_RECORDS : result.records.map(recordFromWire);
   draft.more = result.more;
+  draft.passed = toBinary(result.passed);
   draft.participants = result.participants;
   draft.count = result.count;
   draft.ttlMs = result.ttlMs;

@@ -23,7 +23,7 @@ const EMPTY_VALUE = new Uint8Array(0);
 export function writeResult(out: ProtobufWriter, result: Result, id: number): void {
   const { ordered } = result;
   const isRare = result.context !== null || (ordered !== null && !isHotAnswer(ordered));
-  if (result.detail !== '' || result.snapshot !== null || isRare) {
+  if (result.detail !== '' || result.passed !== '' || result.snapshot !== null || isRare) {
     const bytes = wire.OperationResult.encode(resultToWire(result, id)).finish();
     out.reserve(bytes.length + OVERHEAD_BYTES);
     out.message(Tag.results, bytes);

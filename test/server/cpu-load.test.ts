@@ -74,6 +74,12 @@ test.each([
   expect(one.run(45, 1, 1)).toBe(false);
 });
 
+test('getr calls of keys with one hash tag get more primaries', () => {
+  const one = new Process();
+  one.operations = [make.getr(['{a}1', '{a}2'])];
+  expect(one.run(32, 1, 1)).toBe(true);
+});
+
 test.each<[string, Record<string, string>, number]>([
   ['', {}, Infinity],
   ['0::/', { 'cpu.max': 'max 100000\n' }, Infinity],

@@ -17,7 +17,7 @@ import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
 import { EntryRun } from '../../src/core/protocol/entry-run.js';
 import type { ReplicaMeta } from '../../src/core/protocol/messages.js';
 import { LogReplay } from '../../src/core/server/log-replay.js';
-import { bucketInPool } from '../../src/core/common/hash.js';
+import { bucketInPool } from '../../src/core/view/key-location.js';
 import type { LogId } from '../../src/core/common/ids.js';
 import { successorOf } from '../../src/core/replication/successors.js';
 import { FIRST_LOG } from '../../src/core/view/log-layout.js';

@@ -662,7 +662,14 @@ export const answer = fc
     fc.option(context),
     fc.option(orderedAnswer),
     fc.option(lineage.filter(({ created }) => created > 0)),
-    fc.record({ count: whole, ttlMs: whole, log: small, ballot: whole, deletes: whole }),
+    fc.record({
+      count: whole,
+      ttlMs: whole,
+      log: small,
+      ballot: whole,
+      deletes: whole,
+      passed: fc.oneof(fc.constant(''), fc.constant('\xff{k}\0')),
+    }),
   )
   .map(([head, detail, records, more, participants, seen, ordered, origin, counters]) => {
     const [how, value, version, previous, viewEpoch, bucket, ordinal] = head;

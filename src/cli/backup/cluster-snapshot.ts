@@ -92,10 +92,10 @@ export class ClusterSnapshot {
   async *pages(part: SnapshotPart, range: KeyRange): AsyncGenerator<readonly StoredRecord[]> {
     const bucket = part.buckets[0]!;
     for (let next: Promise<Result> | null = this.read(bucket, range); next !== null;) {
-      const { records, more }: Result = await next;
+      const { records, more, passed }: Result = await next;
       // The damage of a record may be in its key.
       const last: StoredRecord | undefined = records.findLast(isIntact) ?? records.at(-1);
-      next = more ? this.read(bucket, { ...range, start: `${last!.key}\0` }) : null;
+      next = more ? this.read(bucket, { ...range, start: `${passed || last!.key}\0` }) : null;
       // The next page may fail before it is awaited, which must not be unhandled.
       next?.catch(() => undefined);
       yield this.intact(records);

@@ -10,7 +10,7 @@ import type { Ordinal } from '../../core/common/ids.js';
 import { murmur3 } from '../../core/common/hash.js';
 import { replicasOf } from '../../core/view/copies.js';
 import { machineNames } from '../../core/view/machine-names.js';
-import { poolsOf } from '../../core/view/key-location.js';
+import { hashedPart, poolsOf, tagOf } from '../../core/view/key-location.js';
 import { sha1 } from '../../core/common/sha1.js';
 import { MemberState, remainingMembers, type View } from '../../core/view/view.js';
 import type { GetStatusResponse, MemberStatus } from '../../wire/gen/kvs/v1/leader.js';
@@ -234,7 +234,8 @@ async function showLocation(session: Session, key: Bytes): Promise<void> {
   await session.withKeys(async ({ client, space }) => {
     const located = await client.admin.locate(key, { namespace: space.name });
     const { bucket, shard, epoch } = located;
-    const hashed = keyIn(space.number, Buffer.from(key).toString('latin1'));
+    const stored = keyIn(space.number, Buffer.from(key).toString('latin1'));
+    const hashed = hashedPart(stored);
     const { parameters, members } = await internals(client).view();
     const { bucketCount, policy } = parameters;
     const hash = policy === 'modulo' ? hexadecimal(sha1(hashed)) : murmur3(hashed);
@@ -249,12 +250,14 @@ async function showLocation(session: Session, key: Bytes): Promise<void> {
     const [primary = '?', ...others] = located.replicas.map((address, at) => {
       return servers[at] === null ? address : `server ${servers[at]} (${address})`;
     });
-    const isHashed = !isOrdered(hashed);
+    const isHashed = !isOrdered(stored);
+    const tag = Buffer.from(isHashed ? tagOf(stored) : '', 'latin1');
     const rule = isHashed ? `${pool}hash mod ${bucketCount}` : 'that of its namespace';
     await session.output.result(
       { ...bytesField('key', key), ...(isHashed && { hash }), ...located, servers },
       [
         `key      ${session.keyText(key)}`,
+        ...(tag.length > 0 ? [`tag      ${session.keyText(tag)}`] : []),
         ...(isHashed ? [`hash     ${hash} (${hashName})`] : []),
         `bucket   ${bucket} (${rule}), unchanged since epoch ${epoch}`,
         ...(shard === undefined ? [] : [`shard    ${shard}`]),

@@ -431,6 +431,8 @@ export interface LocateOptions extends CallOptions {
 
 /** The result of `Admin.locate`. */
 export interface Location {
+  /** The hash tag of the key, as UTF-8 text. Absent if it has none, and in an ordered namespace. */
+  readonly tag?: string;
   /** The share of the key space that has the key. */
   readonly bucket: number;
   /** With the placement policy `shards`: the shard to which the bucket belongs, from 1 on. */

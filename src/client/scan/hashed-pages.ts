@@ -4,6 +4,7 @@ import type { BucketId, Epoch, Key, LogId, Ordinal } from '../../core/common/ids
 import { LIMITS } from '../../core/common/limits.js';
 import { type AnsweredRecord, type Result, sizeOf } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
+import type { KeyRange } from '../../core/common/ordered.js';
 import { isDamageMark } from '../../core/protocol/outbox.js';
 import { justBefore, SCAN_BYTES } from '../../core/records/scan-pages.js';
 import { keyIn, plainKey, RESERVED, storedRange } from '../../core/view/namespace.js';
@@ -14,6 +15,8 @@ import type { FoundKey, Pages } from '../store/store.js';
 import type { ScanPosition } from './position.js';
 
 const LEAST_PAGE = 16;
+/** The version of a `passMark`. */
+const PASSED = -1;
 /** Most lost keys that an error names. */
 export const NAMED_KEYS = 10;
 /** Pause before the next attempt while client and server have different logs in their views. */
@@ -23,7 +26,7 @@ export const REGROUP_MS = 25;
 interface LogReads {
   readonly namespace: number;
   view(): View;
-  logs(): Map<LogId, BucketId>;
+  logs(range: KeyRange): Map<LogId, BucketId>;
   ask(kind: OperationKind, key: Key, parts: OperationParts): Promise<Result>;
   found(record: AnsweredRecord, epoch: Epoch, server: Ordinal): FoundKey;
 }
@@ -33,8 +36,8 @@ interface Stream {
   readonly log: LogId;
   /** Any bucket of the log. */
   readonly bucket: BucketId;
-  /** The part of all buckets that the log has, up to 1. */
-  readonly share: number;
+  /** The part of the next records that the log is expected to have, up to 1. */
+  share: number;
   /** Stored key after which the next page begins; null at the end. */
   after: Key | null;
   /** Received records, the next one last. */
@@ -93,13 +96,13 @@ export class HashedPages implements Pages {
   /** Returns a stream for each log of the present view, from the position of the scan on. */
   private open(): Stream[] {
     const { reads } = this;
-    const logs = reads.logs();
+    const logs = reads.logs(this.position.range);
     const { rows, parameters } = reads.view();
     const after = keyIn(reads.namespace, this.firstAfter());
     return Array.from(logs, ([log, bucket]) => ({
       log,
       bucket,
-      share: (rows[bucket]?.buckets.length ?? 1) / parameters.bucketCount,
+      share: logs.size === 1 ? 1 : (rows[bucket]?.buckets.length ?? 1) / parameters.bucketCount,
       after,
       records: [],
       server: 0,
@@ -130,13 +133,17 @@ export class HashedPages implements Pages {
       const result = await reads.ask(OperationKind.ScanLog, stream.after, parts);
       const { log } = result;
       if (log !== stream.log) return false;
-      const last = result.records.at(-1)?.key;
+      const { passed } = result;
+      const records = passed === '' ? result.records : [...result.records, passMark(passed)];
+      const last = records.at(-1)?.key;
       const isBeyond = last !== undefined && (isReverse ? last < start : last >= end);
       stream.after = result.more && !isBeyond ? (last ?? stream.after) : null;
-      stream.records = result.records.filter(({ key }) => key >= start && key < end).toReversed();
+      stream.records = records.filter(({ key }) => key >= start && key < end).toReversed();
       stream.server = result.server;
       stream.epoch = result.epoch;
       stream.pageRecords = pageRecordsAfter(result.records);
+      // A log that needs a further page may have a large hash tag.
+      stream.share = Math.min(1, 2 * stream.share);
     }
     return true;
   }
@@ -149,7 +156,10 @@ export class HashedPages implements Pages {
     while (page.length < position.left) {
       const stream = nearestOf(streams, position.isReverse);
       if (stream === undefined) break;
-      last = stream.records.pop()!;
+      const next = stream.records.pop()!;
+      // The position stays before a mark, because another log may have a record with its key.
+      if (next.version === PASSED) break;
+      last = next;
       if (!isDamageMark(last)) page.push(this.reads.found(last, stream.epoch, stream.server));
       else if (this.onLost !== undefined) this.onLost(last.key);
       else if (++this.lostCount <= NAMED_KEYS) this.lost.push(plainKey(last.key));
@@ -160,6 +170,11 @@ export class HashedPages implements Pages {
     position.hasMore = streams.some(({ records, after }) => records.length > 0 || after !== null);
     return page;
   }
+}
+
+/** Stands after the records of a page, so that other logs can continue up to its key. */
+function passMark(key: Key): AnsweredRecord {
+  return { key, value: new Uint8Array(0), version: PASSED };
 }
 
 /** Returns the error of a scan that has left out `count` lost keys, of which it names the first. */

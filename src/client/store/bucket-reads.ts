@@ -3,10 +3,11 @@ import type { BucketId, Epoch, Key, LogId, Ordinal } from '../../core/common/ids
 import { keyIn, plainKey } from '../../core/view/namespace.js';
 import type { AnsweredRecord, Result } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
-import { bucketOf } from '../../core/view/key-location.js';
-import type { KeyRange } from '../../core/common/ordered.js';
+import { commonStart } from '../../core/view/access.js';
+import { bucketOf, tagOf } from '../../core/view/key-location.js';
+import { type KeyRange, onlyKeyOf } from '../../core/common/ordered.js';
 import { justAfter } from '../../core/records/scan-pages.js';
-import { logsInPool, NO_LOG } from '../../core/view/log-layout.js';
+import { logOf, logsInPool } from '../../core/view/log-layout.js';
 import type { View } from '../../core/view/view.js';
 import { clock, sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
@@ -71,7 +72,7 @@ export class BucketReads {
    */
   async count(range: KeyRange, timeoutMs: number): Promise<number> {
     for (let untilMs: number | undefined; ;) {
-      const logs = this.logs();
+      const logs = this.logs(range);
       const counts = await Promise.all(
         Array.from(logs, ([log, bucket]) => this.countIn(log, bucket, range)),
       );
@@ -105,17 +106,26 @@ export class BucketReads {
     }
   }
 
-  /** Returns the logs that may have keys of the namespace, each with one of its buckets. */
-  logs(): Map<LogId, BucketId> {
+  /** Returns the bucket of a range that is one key, or within a hash tag. Null for any other. */
+  onlyBucketOf(range: KeyRange): BucketId | null {
+    const start = keyIn(this.namespace, commonStart(range));
+    return onlyKeyOf(range) === null && tagOf(start) === '' ? null : bucketOf(start, this.view());
+  }
+
+  /** Returns the logs that may have keys of the range, each with one of its buckets. */
+  logs(range: KeyRange): Map<LogId, BucketId> {
     const view = this.view();
-    const any = bucketOf(keyIn(this.namespace, ''), view);
+    const only = this.onlyBucketOf(range);
+    const any = only ?? bucketOf(keyIn(this.namespace, ''), view);
     // The request for a pool that is not founded yet waits, or fails.
-    if (view.rows[any] === undefined) return new Map([[NO_LOG, any]]);
+    if (only !== null || view.rows[any] === undefined) return new Map([[logOf(any, view), any]]);
     return new Map(logsInPool(any, view).map(({ log, buckets }) => [log, buckets.at(-1)!]));
   }
 
-  /** Returns the buckets that may have keys of the namespace. */
-  buckets(): BucketId[] {
+  /** Returns the buckets that may have keys of the range. */
+  buckets(range: KeyRange): BucketId[] {
+    const only = this.onlyBucketOf(range);
+    if (only !== null) return [only];
     const view = this.view();
     const first = bucketOf(keyIn(this.namespace, ''), view);
     const { bucketCount } = view.parameters;

@@ -16,11 +16,12 @@ import type { Pages } from './store.js';
 /** Clears a range of a hashed namespace. The logs go together, so that a server reads once. */
 export async function clearHashed(
   reads: BucketReads,
-  { start, end }: KeyRange,
+  range: KeyRange,
   onDeleted: (count: number) => void,
 ): Promise<void> {
+  const { start, end } = range;
   /** The first key that may be left in each unfinished bucket. */
-  const starts = new Map(reads.buckets().map((bucket) => [bucket, start]));
+  const starts = new Map(reads.buckets(range).map((bucket) => [bucket, start]));
   const clear = async (bucket: BucketId): Promise<void> => {
     for (let from = starts.get(bucket); from !== undefined; from = starts.get(bucket)) {
       const first = keyIn(reads.namespace, from);
@@ -49,7 +50,8 @@ export async function clearHashed(
     starts.clear();
   };
   // The steps that are under way end first, so that `onDeleted` has all of them.
-  await Promise.all(Array.from(reads.logs().values(), (bucket) => clear(bucket).catch(stop)));
+  const logs = reads.logs(range);
+  await Promise.all(Array.from(logs.values(), (bucket) => clear(bucket).catch(stop)));
   if (failures.length > 0) throw failures.find(isUnknown) ?? failures[0];
   for (const bucket of starts.keys()) await clear(bucket);
 }

@@ -68,6 +68,8 @@ export class KeyWatch {
   private readonly open = new Set<LogId>();
   private positions = new LogPositions(0, 0);
   private readonly namespace: number;
+  /** See `BucketReads.onlyBucketOf`. */
+  private readonly only: BucketId | null;
   private view: View;
   /** Longest time until a server reports progress, ms. */
   private waitMs = 0;
@@ -83,6 +85,7 @@ export class KeyWatch {
     private readonly options: FollowOptions,
   ) {
     this.namespace = reads.namespace;
+    this.only = reads.onlyBucketOf(range);
     this.view = reads.view();
   }
 
@@ -108,19 +111,15 @@ export class KeyWatch {
   }
 
   private get buckets(): BucketId[] {
-    const { bucketCount } = this.view.parameters;
-    const key = onlyKeyOf(this.range);
-    const any = bucketOf(keyIn(this.namespace, key ?? ''), this.view);
-    if (key !== null) return [any];
-    const first = any - (any % bucketCount);
-    return Array.from({ length: bucketCount }, (_, at) => first + at);
+    return this.reads.buckets(this.range);
   }
 
-  /** The logs that may have the keys. */
-  private get logs(): LogRow[] {
-    const { view, range, namespace } = this;
-    if (onlyKeyOf(range) === null) return logsInPool(bucketOf(keyIn(namespace, ''), view), view);
-    return this.buckets.flatMap((bucket) => view.rows[bucket] ?? []);
+  /** The logs that may have the keys, each with those of its buckets that may. */
+  private get logs(): Pick<LogRow, 'log' | 'buckets'>[] {
+    const { view, only } = this;
+    if (only === null) return logsInPool(bucketOf(keyIn(this.namespace, ''), view), view);
+    const row = view.rows[only];
+    return row === undefined ? [] : [{ log: row.log, buckets: [only] }];
   }
 
   /** Returns the present positions, and enters them into the filter. */
@@ -220,9 +219,8 @@ export class KeyWatch {
     }
   }
 
-  private async follow({ log, buckets }: LogRow): Promise<void> {
-    const watched = onlyKeyOf(this.range) === null ? buckets : this.buckets;
-    const { bucket, ...position } = this.positions.next(watched);
+  private async follow({ log, buckets }: Pick<LogRow, 'log' | 'buckets'>): Promise<void> {
+    const { bucket, ...position } = this.positions.next(buckets);
     const { after } = position;
     this.open.add(log);
     try {

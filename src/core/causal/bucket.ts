@@ -26,9 +26,6 @@ import {
   serverOf,
 } from '../common/version-vector.js';
 
-/** Own writes remembered for gossip. A server that lacks older ones compares digests. */
-const REMEMBERED = 16_384;
-
 interface Holder {
   readonly store: StateStore;
   readonly view: View;
@@ -381,7 +378,6 @@ export class CausalBucket {
     const write = { number, key };
     this.own.push(write);
     this.rememberedBytes += bytesOf(write);
-    if (this.own.length >= 2 * REMEMBERED) this.forgetOlderHalf();
   }
 
   forgetOlderHalf(): void {

@@ -222,6 +222,7 @@ export class CausalOperations {
       previous = 0,
       records = NO_RECORDS,
       more = false,
+      passed = '',
       count = 0,
       log = 0,
       ttlMs = 0,
@@ -235,6 +236,7 @@ export class CausalOperations {
     result.previous = previous;
     result.records = records;
     result.more = more;
+    result.passed = passed;
     result.count = count;
     result.log = log;
     result.ttlMs = ttlMs;

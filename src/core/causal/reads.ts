@@ -70,7 +70,7 @@ interface Callbacks {
 
 /** Result of an operation. */
 export type CausalAnswer = Pick<Result, 'found' | 'value' | 'version'> &
-  Partial<Pick<Result, 'records' | 'more' | 'previous' | 'count' | 'log' | 'ttlMs'>>;
+  Partial<Pick<Result, 'records' | 'more' | 'passed' | 'previous' | 'count' | 'log' | 'ttlMs'>>;
 
 const LOST = 'the record was damaged, and no other server has sent it yet';
 const NOTHING: CausalAnswer = { found: false, value: null, version: 0 };
@@ -208,15 +208,16 @@ export class CausalReads {
         records.push(scanned({ key, value, version }, ttlOf(expires, time), operation));
       }
       const more = isCut || completion.more;
+      const passed = isCut ? '' : (completion.passed ?? '');
       const last = completion.records.at(-1);
       // The next page begins after the last returned record, so a page must not be empty.
-      if (more && records.length === 0 && last !== undefined) {
+      if (more && passed === '' && records.length === 0 && last !== undefined) {
         if (host.now < step.untilMs) {
           this.scan(request, operation, row, nextStep(step, last.key), next);
         } else host.requests.refuse(request, id, Code.Unavailable, LATE_SCAN);
         return;
       }
-      const found = { ...NOTHING, found: true, log, records, more };
+      const found = { ...NOTHING, found: true, log, records, more, passed };
       this.callbacks.answer(request, id, found, next);
     };
     host.outbox.scan(host.expect(onRead), {

@@ -1,4 +1,4 @@
-import { bucketInPool } from '../common/hash.js';
+import { bucketInPool } from '../view/key-location.js';
 import type { BucketId, Key } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { KeyRange } from '../common/ordered.js';

@@ -21,10 +21,11 @@ import { SharedWalks } from './shared-walks.js';
 const RECORDS_PER_TICK = 100_000;
 /** Number of records that one log record removes. */
 const GONE_AT_ONCE = 1024;
-/** Tombstones remembered for a bucket. A new sweep finds the rest when these are gone. */
-const MOST_TOMBSTONES = 8192;
-/** Memory for the tombstones of all buckets, which get equal shares. */
-const ALL_BYTES = 128 * 1024 * 1024;
+/**
+ * Half of the memory for tombstones. Any bucket may fill the first half, because one hash tag may
+ * have most deletes. The buckets have equal shares of the other. A new sweep finds the rest.
+ */
+const HALF_BYTES = 64 * 1024 * 1024;
 /** Estimated memory of a tombstone without its key. */
 const TOMBSTONE_BYTES = 256;
 
@@ -41,14 +42,24 @@ interface Tombstone {
 class TombstoneMap extends Map<Key, Tombstone> {
   bytes = 0;
 
+  constructor(private readonly all: { bytes: number }) {
+    super();
+  }
+
+  /** Counts memory, here and in the sum of all buckets. */
+  private count(bytes: number): void {
+    this.bytes += bytes;
+    this.all.bytes += bytes;
+  }
+
   override set(key: Key, tombstone: Tombstone): this {
-    if (!this.has(key)) this.bytes += TOMBSTONE_BYTES + key.length;
+    if (!this.has(key)) this.count(TOMBSTONE_BYTES + key.length);
     return super.set(key, tombstone);
   }
 
   override delete(key: Key): boolean {
     const had = super.delete(key);
-    if (had) this.bytes -= TOMBSTONE_BYTES + key.length;
+    if (had) this.count(-TOMBSTONE_BYTES - key.length);
     return had;
   }
 }
@@ -78,6 +89,7 @@ interface Callbacks {
  */
 export class Tombstones {
   private readonly pending = new Map<BucketId, TombstoneMap>();
+  private readonly all = { bytes: 0 };
   /** Earliest time at which a record of the bucket may be removed. */
   private readonly due = new Map<BucketId, number>();
   /** Buckets with more tombstones than are remembered. */
@@ -108,6 +120,7 @@ export class Tombstones {
   }
 
   forget(bucket: BucketId): void {
+    this.all.bytes -= this.pending.get(bucket)?.bytes ?? 0;
     this.pending.delete(bucket);
     this.due.delete(bucket);
     this.crowded.delete(bucket);
@@ -177,15 +190,14 @@ export class Tombstones {
   }
 
   private remember(id: BucketId, record: CausalRecord, need: Vector): void {
-    const pending = this.pending.get(id) ?? new TombstoneMap();
+    const pending = this.pending.get(id) ?? new TombstoneMap(this.all);
     this.pending.set(id, pending);
     const { key } = record;
     const present = pending.get(key);
     // A late write that was superseded needs no tombstone.
     if (present !== undefined && !replaces(record, present.record)) return;
     pending.delete(key);
-    const isFull =
-      pending.size >= MOST_TOMBSTONES || pending.bytes >= ALL_BYTES / this.buckets.size;
+    const isFull = this.all.bytes >= HALF_BYTES && pending.bytes >= HALF_BYTES / this.buckets.size;
     if (isFull) this.crowded.add(id);
     // An expired value may be large, and is not needed here.
     else pending.set(key, { record: { ...record, value: null, past: need }, need, rest: null });

@@ -1,6 +1,3 @@
-import type { BucketId, Key } from './ids.js';
-import { sha1Modulo } from './sha1.js';
-
 /** In a `vm` context, such as Jest's, each read of a global is a call into Node.js. */
 const { imul } = Math;
 
@@ -47,17 +44,4 @@ function hashOf(text: string, seed: number): number {
 function scramble(block: number): number {
   const mixed = imul(block, 0xcc9e2d51);
   return imul((mixed << 15) | (mixed >>> 17), 0x1b873593);
-}
-
-/**
- * Returns the bucket of a key within its pool: hash mod `bucketCount`. The policy `modulo` uses
- * SHA-1, all others murmur3.
- */
-export function bucketInPool(
-  key: Key,
-  { bucketCount, policy }: { readonly bucketCount: number; readonly policy: string },
-): BucketId {
-  // Before the first view `bucketCount` is 0, and any bucket will do.
-  const count = Math.max(1, bucketCount);
-  return policy === 'modulo' ? sha1Modulo(key, count) : murmur3(key) % count;
 }

@@ -336,6 +336,8 @@ export class Result {
   readonly detail: string;
   readonly records: readonly AnsweredRecord[];
   readonly more: boolean;
+  /** The key after which the next page begins, unless that is the last record's; otherwise ''. */
+  readonly passed: Key;
   /** Buckets that took part in a transaction or getr. */
   readonly participants: number;
   /** What the session has seen after this operation, in a causal namespace. */
@@ -367,6 +369,7 @@ export class Result {
     this.detail = '';
     this.records = NO_RECORDS;
     this.more = false;
+    this.passed = '';
     this.participants = 0;
     this.context = null;
     this.ordered = null;

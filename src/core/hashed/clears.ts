@@ -2,7 +2,7 @@ import { damageMark } from '../protocol/outbox.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
-import { rangeOfOperation, SCAN_BYTES } from '../records/scan-pages.js';
+import { PASSED_ROWS, rangeOfOperation, SCAN_BYTES } from '../records/scan-pages.js';
 import type { Primary } from '../replication/primary.js';
 import type { HostWith } from '../protocol/server-context.js';
 import { logsPrevious } from './replaced-values.js';
@@ -16,6 +16,8 @@ interface Found {
   readonly keys: readonly Key[];
   /** True if the range may have later keys. */
   readonly hasMore: boolean;
+  /** See `ScanPage`. */
+  readonly passed?: Key | undefined;
 }
 
 /**
@@ -61,12 +63,13 @@ export class Clears {
       if (page.type !== 'scanned') return;
       const cold = () => this.records.coldForWrites(page.records);
       host.fetches.before(operation.identity, cold, () => {
-        this.found.set(request, { keys: page.records.map(({ key }) => key), hasMore: page.more });
+        const { records, more: hasMore, passed } = page;
+        this.found.set(request, { keys: records.map(({ key }) => key), hasMore, passed });
         // The role, the permission and the request's number are checked again.
         host.requests.route(request, operation);
       });
     });
-    const size = { records: LIMITS.clearedKeys, bytes: SCAN_BYTES };
+    const size = { records: LIMITS.clearedKeys, bytes: SCAN_BYTES, rows: PASSED_ROWS };
     const isHead = !logsPrevious(operation.key, host.view);
     host.outbox.scan(token, {
       buckets,
@@ -106,8 +109,8 @@ export class Clears {
       bytes += key.length + (isHead ? 0 : record.value.length);
       if (!records.expiry.isDue(record)) count += 1;
     }
-    const isDone = !found.hasMore && last === (found.keys.at(-1) ?? '');
-    this.log(request, operation, keys, count, isDone ? '' : last);
+    if (last === (found.keys.at(-1) ?? '')) last = found.hasMore ? (found.passed ?? last) : '';
+    this.log(request, operation, keys, count, last);
   }
 
   /** `count`: keys that had not expired. `last`: the next step begins after it; '' at the end. */

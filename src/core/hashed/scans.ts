@@ -64,7 +64,7 @@ export class Scans {
   private answer(
     request: number,
     operation: Operation,
-    { records: page, more: isMore }: Extract<Completion, { type: 'scanned' }>,
+    { records: page, more: isMore, passed = '' }: Extract<Completion, { type: 'scanned' }>,
   ): void {
     const { host } = this;
     const { bucket, limit } = operation;
@@ -77,6 +77,7 @@ export class Scans {
       .map((record) => scanned(unstamped(record), expiry.ttlOf(record), operation));
     const result = Result.page(host, bucket, records);
     result.more = left.length > limit || isMore;
+    if (left.length <= limit) result.passed = passed;
     result.log = this.primary.state.id;
     if (!this.records.awaitsEnd(request, operation, due, result))
       host.requests.answer(request, result);

@@ -11,7 +11,7 @@ import {
 import { committedWrites } from '../protocol/entry.js';
 import type { DamagedBucket, KeptWrite } from '../protocol/outbox.js';
 import type { HostWith } from '../protocol/server-context.js';
-import { SCAN_BYTES } from '../records/scan-pages.js';
+import { PASSED_ROWS, SCAN_BYTES } from '../records/scan-pages.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import { NO_LOG } from '../view/log-layout.js';
 import { isUp, type LogRow } from '../view/view.js';
@@ -207,13 +207,15 @@ export class LogSnapshots {
       } else if (completion.type === 'scanned' && noted.every((one) => one.outlook === 'lost')) {
         const result = Result.page(host, bucket, completion.records);
         result.more = completion.more;
+        result.passed = completion.passed ?? '';
         host.requests.answer(request, result);
       }
       // A repair does not change a snapshot, so the backup must take a new one.
       else host.requests.answer(request, Result.from(host, bucket));
     });
     const { id: snapshot, start, end, keys } = asked;
-    const page = { start, end, keys, records: Math.max(1, limit), bytes: SCAN_BYTES };
+    const size = { records: Math.max(1, limit), bytes: SCAN_BYTES, rows: PASSED_ROWS };
+    const page = { start, end, keys, ...size };
     host.outbox.scan(token, { ...page, snapshot, bucket, isBulk: true, passesDamage: true });
   }
 }

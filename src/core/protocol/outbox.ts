@@ -179,8 +179,8 @@ export interface PageRequest extends KeyRange {
   /** The page ends with the record that reaches this size of keys and values, at the latest. */
   readonly bytes: number;
   /**
-   * A forward page may end, even without a record, after passing this number of stored rows. If
-   * this is set, a page may also end at a deleted key, after many others.
+   * The page may end, even without a record, after passing this number of stored rows. If this is
+   * set, a page may also end at a deleted key, after many others.
    */
   readonly rows?: number;
   /** True if the page may show the records of a later instant than that of the request. */
@@ -210,17 +210,15 @@ export interface ScanPage {
   /** Short values share their memory. To keep a few of them for long, use `detached`. */
   readonly records: readonly StoredRecord[];
   readonly more: boolean;
-  /** Set if `PageRequest.rows` ended the page: it has all records before this key. */
+  /** Set if the page ends after its last record: it has all records up to and with this key. */
   readonly passed?: Key;
   /** One for each `damageMark`; absent if there is none. */
   readonly damage?: readonly DamagedBucket[];
 }
 
 /** Returns the end of the part of `range` that a forward page covers. */
-export function endOfPage({ records, more, passed = '' }: ScanPage, range: KeyRange): Key {
-  if (!more) return range.end;
-  const last = records.at(-1)?.key;
-  return last === undefined || last < passed ? passed : `${last}\0`;
+export function endOfPage({ records, more, passed }: ScanPage, range: KeyRange): Key {
+  return more ? `${passed ?? records.at(-1)!.key}\0` : range.end;
 }
 
 /** Selects a page of the part of a kept snapshot that has `bucket`, with all its buckets. */

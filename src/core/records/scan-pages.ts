@@ -8,6 +8,11 @@ import type { AnsweredRecord, Operation, StoredRecord } from '../common/operatio
 
 /** A page of a scan ends with the record that reaches this size. */
 export const SCAN_BYTES = 512 * 1024;
+/**
+ * Most stored rows that a page passes, so that it ends in time. The keys of one hash tag, which
+ * may belong to another log, can be millions of rows in a row.
+ */
+export const PASSED_ROWS = 65_536;
 const NO_VALUE = new Uint8Array(0);
 /** One step of a count ends with the page that reaches one of these, so that it ends in time. */
 const COUNT_STEP = { records: 16_384, ms: 100 } as const;
@@ -55,6 +60,7 @@ export interface ScanStep extends KeyRange {
   /** Most records that are read at once. */
   readonly records: number;
   readonly bytes: number;
+  readonly rows: number;
   /** When the client stops waiting, monotonic ms. */
   readonly untilMs: number;
 }
@@ -71,6 +77,7 @@ export function firstStep(operation: Operation, now: number): ScanStep {
     isHead,
     records: limit,
     bytes: SCAN_BYTES,
+    rows: PASSED_ROWS,
     untilMs: now + timeoutMs,
   };
 }
@@ -123,8 +130,7 @@ export function walk(
     isHead: true,
     isBulk: true,
     passesDamage: true,
-    // Only deleted keys end a page early, so the key that it has passed has no record.
-    rows: Infinity,
+    rows: PASSED_ROWS,
     ...WALK_PAGE,
   });
 }

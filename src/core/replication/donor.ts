@@ -85,7 +85,7 @@ export class Donor {
     const records: StoredRecord[] = [];
     const damage: DamagedBucket[] = [];
     for (const [at, key] of request.keys.entries()) {
-      if (sizeOf(records) > request.bytes) return { records, damage, more: true, passed: key };
+      if (sizeOf(records) > request.bytes) return { records, damage, more: true };
       const isUsable = !isOld || hasWritten(store, bucket, key, request.fingerprints[at] ?? 0);
       try {
         if (!isUsable) throw new DamagedBucket(bucket, 'the copy is outdated', key);

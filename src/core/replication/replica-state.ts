@@ -41,11 +41,11 @@ import {
 } from '../protocol/outbox.js';
 import { bare, expiryOf } from '../records/stored-value.js';
 import { PreparedEntries } from './prepared-entries.js';
-import { placeInPool } from '../view/key-location.js';
+import { bucketInPool } from '../view/key-location.js';
 import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
 
 /** How keys are spread over the buckets of a pool. */
-export type KeySpace = Parameters<typeof placeInPool>[1];
+export type KeySpace = Parameters<typeof bucketInPool>[1];
 
 /** What is computed from the records of a namespace, and kept up to date with its writes. */
 export interface DerivedState {
@@ -162,7 +162,7 @@ export class ReplicaState {
 
   /** Returns the bucket of a key that belongs to any log of this pool. */
   bucketInPool(key: Key): BucketId {
-    return this.pool + placeInPool(key, this.keySpace);
+    return this.pool + bucketInPool(key, this.keySpace);
   }
 
   recordOf(key: Key, store: StateStore): StoredRecord | undefined {

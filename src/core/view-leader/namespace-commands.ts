@@ -13,7 +13,7 @@ import {
 } from '../view/namespace.js';
 import { type OperatorRefusal, unchanged } from './operator-refusal.js';
 import { withoutNamespace } from './user-commands.js';
-import { firstOf, orderedBuckets, placeInPool } from '../view/key-location.js';
+import { firstOf, orderedBuckets, bucketInPool } from '../view/key-location.js';
 
 export type NamespaceAnswer =
   { readonly ok: true; readonly namespace: Namespace } | OperatorRefusal;
@@ -156,7 +156,7 @@ export class NamespaceCommands {
     const taken = new Set(orderedBuckets(this.draft).map((one) => one % parameters.bucketCount));
     if (2 * taken.size > parameters.bucketCount) return unused;
     for (let number = unused; number <= MOST_NAMESPACES; number += 1) {
-      if (!taken.has(placeInPool(keyIn(number, ''), parameters))) return number;
+      if (!taken.has(bucketInPool(keyIn(number, ''), parameters))) return number;
     }
     return unused;
   }

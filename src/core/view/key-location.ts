@@ -1,6 +1,14 @@
-import { bucketInPool } from '../common/hash.js';
+import { murmur3 } from '../common/hash.js';
 import type { BucketId, Key } from '../common/ids.js';
-import { FIRST_ORDERED, isNamed, keyIn, liveNamespaces, namespaceOf } from './namespace.js';
+import { sha1Modulo } from '../common/sha1.js';
+import {
+  FIRST_ORDERED,
+  isNamed,
+  keyIn,
+  liveNamespaces,
+  namespaceOf,
+  SPACE_BYTES,
+} from './namespace.js';
 import type { View } from './view.js';
 
 /**
@@ -18,13 +26,38 @@ export type Spaces = Pick<View, 'parameters' | 'namespaces'>;
 const STRIDE = 2_654_435_761;
 
 /**
- * Returns the bucket of a stored key within its pool. Ordered namespaces take the buckets in turn,
- * by their numbers. So a replica can apply an entry before its view has the namespace.
+ * Returns the hash tag of a stored key: the bytes between its first `{` and the next `}`, as in
+ * Redis Cluster. '' if there are none. All keys that begin with a tagged key have the same tag.
  */
-export function placeInPool(key: Key, parameters: Parameters<typeof bucketInPool>[1]): BucketId {
+export function tagOf(key: Key): Key {
+  // The number of a namespace may have the byte of a brace.
+  const start = key.indexOf('{', isNamed(key) ? SPACE_BYTES : 0) + 1;
+  const end = start === 0 ? -1 : key.indexOf('}', start);
+  return end < 0 ? '' : key.slice(start, end);
+}
+
+/** Returns what is hashed for a stored key: its tag as a key of the same namespace, or the key. */
+export function hashedPart(key: Key): Key {
+  const tag = tagOf(key);
+  if (tag === '') return key;
+  return isNamed(key) ? key.slice(0, SPACE_BYTES) + tag : tag;
+}
+
+/**
+ * Returns the bucket of a stored key within its pool: hash mod `bucketCount`. The policy `modulo`
+ * uses SHA-1, all others murmur3. Ordered namespaces take the buckets in turn, by their numbers. So
+ * a replica can apply an entry before its view has the namespace.
+ */
+export function bucketInPool(
+  key: Key,
+  { bucketCount, policy }: { readonly bucketCount: number; readonly policy: string },
+): BucketId {
+  // Before the first view `bucketCount` is 0, and any bucket will do.
+  const count = Math.max(1, bucketCount);
   const turn = namespaceOf(key) - FIRST_ORDERED;
-  if (turn < 0) return bucketInPool(key, parameters);
-  return (turn * STRIDE) % Math.max(1, parameters.bucketCount);
+  if (turn >= 0) return (turn * STRIDE) % count;
+  const hashed = hashedPart(key);
+  return policy === 'modulo' ? sha1Modulo(hashed, count) : murmur3(hashed) % count;
 }
 
 /** Returns the bucket of each ordered namespace that is not deleted. */
@@ -36,7 +69,7 @@ export function orderedBuckets(spaces: Spaces): BucketId[] {
 
 /** The bucket of a key as it is stored. */
 export function bucketOf(key: Key, { parameters, namespaces }: Spaces): BucketId {
-  const bucket = placeInPool(key, parameters);
+  const bucket = bucketInPool(key, parameters);
   if (!isNamed(key)) return bucket;
   return bucket + firstOf(namespaces.get(namespaceOf(key))?.pool ?? 0, parameters.bucketCount);
 }

@@ -163,7 +163,7 @@ export function isUserKey(key: Key): boolean {
 /** Prefixes of ordered namespaces by number, because V8 hashes and compares each new string. */
 const prefixes: Key[] = [];
 
-/** The part of a key that decides its bucket. */
+/** Returns the prefix of an ordered key's namespace, and any other key as it is. */
 export function placedPart(key: Key): Key {
   if (key.length < SPACE_BYTES || !isOrdered(key)) return key;
   const number = key.charCodeAt(2) * 256 + key.charCodeAt(3);

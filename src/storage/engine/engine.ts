@@ -463,7 +463,7 @@ export class Engine implements StateStore {
       if (page.records.length > 0 || !page.more) return page;
       // Later reads then leave these rows to LevelDB, which passes them many times faster.
       if (merge.isCut && deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
-      if (page.passed !== undefined) return page;
+      if (page.passed !== undefined && (!merge.isCut || deletes >= MANY_DELETES)) return page;
     }
   }
 

@@ -61,8 +61,10 @@ export class Merge {
   /** Number of rows that were read, and of those that belong to the source; both plus 1. */
   seen = 1;
   private own = 1;
-  /** Key of the last row that a forward merge has read. */
-  passed: Key = '';
+  /** Key of the last row that was read. Other editions may have further rows with it. */
+  private reached: Key = '';
+  /** An earlier key, up to which `next` has returned all records when `read` is due. */
+  private passed: Key = '';
   private readonly isReverse: boolean;
   private readonly isHead: boolean;
 
@@ -97,12 +99,28 @@ export class Merge {
     return this.source.newer.writes.at(-1)?.key ?? '';
   }
 
+  /** Returns the end of a page with these records when `read` is due; null if it has no end yet. */
+  endAfter(records: readonly StoredRecord[]): Pick<ScanPage, 'passed'> | null {
+    const { passed } = this;
+    const last = records.at(-1)?.key;
+    if (passed !== '' && (last === undefined || this.isBefore(last, passed))) return { passed };
+    return last === undefined ? null : {};
+  }
+
+  private hasReached(key: Key): boolean {
+    return this.reached !== '' && this.isBefore(key, this.reached);
+  }
+
+  private isBefore(key: Key, other: Key): boolean {
+    return this.isReverse ? key > other : key < other;
+  }
+
   /** Returns the next record, which may be a `damageMark`; null if `read` is due. */
   next(): StoredRecord | null {
     while (!this.isCut) {
       const row = this.rows[this.nextRow];
       const write = this.source.newer.writes[this.nextWrite];
-      if (row === undefined && !this.isRead && !(write && write.key < this.passed)) break;
+      if (row === undefined && !this.isRead && !(write && this.hasReached(write.key))) break;
       if (row !== undefined) {
         const key = write === undefined ? '' : keyOf(row[0]);
         const isReplaced = key === write?.key;
@@ -160,7 +178,10 @@ export class Merge {
     }
     this.nextRow = 0;
     this.isRead = rows.length === 0;
-    if (rows.length > 0 && !this.isReverse) this.passed = keyOf(rows.at(-1)![0]);
+    for (const [rowKey] of rows.slice(-2)) {
+      const key = keyOf(rowKey);
+      if (key !== this.reached) [this.passed, this.reached] = [this.reached, key];
+    }
     this.seen += rows.length;
     this.own += this.rows.length;
     return true;
@@ -257,9 +278,9 @@ async function fill(
         records.push(record);
         bytes += record.key.length + record.value.length;
       }
-      if (merge.seen > (limits.rows ?? Infinity) && !merge.isCut && !merge.lacksValue) {
-        return { records, more: true, passed: merge.passed };
-      }
+      const isLong = merge.seen > (limits.rows ?? Infinity) && !merge.isCut && !merge.lacksValue;
+      const end = isLong ? merge.endAfter(records) : null;
+      if (end !== null) return { records, more: true, ...end };
       // One more record tells if there are more.
     } while (await read(Math.max(1, limits.records + 1 - records.length)));
     const mayEnd = merge.isCut && records.length === 0 && limits.rows !== undefined;

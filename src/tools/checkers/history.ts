@@ -135,11 +135,11 @@ export class History {
       call.changes = call.changes.map((change) => ({ ...change, value }));
     }
     // A page whose records have all expired ends at an unknown key.
-    if (outcome === 'ok' && result?.more === true && result.records.length === 0) call.keys = [];
-    const last = result?.more === true ? result.records.at(-1) : undefined;
+    const last = result?.more === true ? result.passed || result.records.at(-1)?.key : undefined;
+    if (outcome === 'ok' && result?.more === true && last === undefined) call.keys = [];
     if (last !== undefined) {
       const { isReverse } = call.operation;
-      call.keys = call.keys.filter((key) => (isReverse ? key >= last.key : key <= last.key));
+      call.keys = call.keys.filter((key) => (isReverse ? key >= last : key <= last));
     }
     // Never completed if the outcome is unknown, because it may take effect at any later time.
     if (outcome !== 'unknown') call.completed = this.order++;

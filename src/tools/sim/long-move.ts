@@ -1,5 +1,5 @@
 import { Code } from '../../core/common/codes.js';
-import { bucketInPool } from '../../core/common/hash.js';
+import { bucketInPool } from '../../core/view/key-location.js';
 import type { BucketId, Key } from '../../core/common/ids.js';
 import { Operation } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
@@ -8,8 +8,10 @@ import { learnersOf, type LogRow } from '../../core/view/view.js';
 import { toBytes, toText, type Violation } from '../checkers/history.js';
 import type { Prng } from '../checkers/prng.js';
 import { checkReplicas } from '../checkers/replicas.js';
+import { tagged } from './clients/workload.js';
 import { CALM, CLIENTS } from './network.js';
 import { RollingOperator } from './rolling.js';
+import { HONEST } from './sabotage/sabotage.js';
 import type { ProcessSabotage } from './server-process.js';
 import { drawSettings, type Settings } from './settings.js';
 import { type Host, World } from './world.js';
@@ -80,7 +82,9 @@ export class LongMove {
   ) {
     this.world = new World(calmSettings(random.fork('settings')), random.fork('world'), sabotage);
     const length = KEYS_PER_SERVER * this.world.settings.servers;
-    this.keys = Array.from({ length }, (_, at) => `key${at}`);
+    const keys = Array.from({ length }, (_, at) => `key${at}`);
+    const tags = random.fork('tags');
+    this.keys = sabotage === HONEST && tags.chance(0.5) ? tagged(keys, 'large', tags) : keys;
     this.cold = new Set(this.keys.filter((_, at) => at % HOT_EVERY > 0));
   }
 

@@ -1,6 +1,5 @@
 import type { BucketId, Key, Ordinal } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
-import { bucketInPool } from '../../core/common/hash.js';
 import { ABSORBED, type Vector } from '../../core/common/version-vector.js';
 import { hasWrites } from '../../core/view/absorption.js';
 import { isSlow } from '../../core/view/slow-members.js';
@@ -24,7 +23,7 @@ import {
 import { WatchHistory } from '../checkers/watches.js';
 import { checkAtomicity, checkCounters, checkSums, checkTotal } from '../checkers/transactions.js';
 import { FIRST_ORDERED, keyIn, Mode, namespaceOf } from '../../core/view/namespace.js';
-import { bucketOf } from '../../core/view/key-location.js';
+import { bucketInPool, bucketOf } from '../../core/view/key-location.js';
 import { BUG, FailedAssertion } from './assertions.js';
 import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-client.js';
 import { BackupClient } from './clients/backup-client.js';
@@ -37,6 +36,7 @@ import { PreviousClients } from './clients/previous-clients.js';
 import { OrderedOwner } from './clients/ordered-owner.js';
 import type { Owner } from './clients/owner.js';
 import { RangeOwner } from './clients/range-owner.js';
+import { TagOwner } from './clients/tag-owner.js';
 import { OrderedClients } from './clients/ordered-clients.js';
 import { Client, type Script } from './clients/client.js';
 import { SimulatedUsers } from './clients/users.js';
@@ -53,6 +53,7 @@ import {
   withColdReads,
   withSlowAfter,
   withSlowness,
+  withTags,
 } from './settings.js';
 import {
   BALANCE,
@@ -63,6 +64,7 @@ import {
   openAccounts,
   type Playground,
   readAll,
+  tagged,
   touchAll,
   Values,
   work,
@@ -169,10 +171,6 @@ export async function run(
   }
 }
 
-function named(name: string, count: number): Key[] {
-  return Array.from({ length: count }, (_, at) => `${name}${at}`);
-}
-
 class Run {
   private readonly settings: Settings;
   private readonly world: World;
@@ -190,7 +188,7 @@ class Run {
   private readonly watched = new WatchHistory();
   private readonly watchers: KeyWatcher[] = [];
   private previous: PreviousClients | null = null;
-  private readonly owners: Owner[] = [];
+  private readonly owners: (Owner | TagOwner)[] = [];
   private backups: BackupClient | null = null;
   private hostile: HostileClient | null = null;
 
@@ -205,7 +203,8 @@ class Run {
     const paced = limits.slow === true ? withSlowness(any, this.random.fork('slowness')) : any;
     const isPlain = sabotage === HONEST;
     const cold = withColdReads(paced, this.random.fork('cold reads'));
-    const honest = isPlain ? withSlowAfter(cold, this.random.fork('slow after')) : paced;
+    const varied = withTags(cold, this.random.fork('tags'));
+    const honest = isPlain ? withSlowAfter(varied, this.random.fork('slow after')) : paced;
     const drawn = sabotage.settings?.(honest) ?? honest;
     const { chaosMs = drawn.chaosMs, clients = drawn.clients } = limits;
     this.settings = { ...drawn, chaosMs, clients };
@@ -222,11 +221,11 @@ class Run {
       : sabotage.groups;
     const names = {
       paired: hasGroups === true ? pairedKeys(settings) : [],
-      keys: named('key', settings.keys),
-      accounts: named('account', settings.accounts),
-      lists: named('list', settings.lists),
-      counters: named('counter', 1),
-      sums: named('sum', hasSums ? 2 : 0),
+      keys: this.named('key', settings.keys),
+      accounts: this.named('account', settings.accounts),
+      lists: this.named('list', settings.lists),
+      counters: this.named('counter', 1),
+      sums: this.named('sum', hasSums ? 2 : 0),
     };
     this.play = {
       ...names,
@@ -234,6 +233,11 @@ class Run {
       values: new Values(),
       over: () => world.clock.now > settings.chaosMs + HEALING_MS,
     };
+  }
+
+  private named(name: string, count: number): Key[] {
+    const keys = Array.from({ length: count }, (_, at) => `${name}${at}`);
+    return tagged(keys, this.settings.tags, this.random.fork(`tags of ${name}`));
   }
 
   async toEnd(): Promise<RunReport> {
@@ -378,7 +382,7 @@ class Run {
     };
     create();
     const drawn = random.fork('causal');
-    const keys = named('c', drawn.whole(1, 8));
+    const keys = this.named('c', drawn.whole(1, 8));
     const isOver = (): boolean => world.clock.now > settings.chaosMs + CAUSAL_HEALING_MS;
     causal.isTimeRight = () => !world.clock.wasWallWrong;
     const forger = new ContextForger(world, drawn.fork('forger'), isOver);
@@ -442,6 +446,8 @@ class Run {
     const isDrawn = sabotage === HONEST && random.chance(WITH_RANGE_OWNER);
     if (isDrawn || sabotage.rangeOwner)
       this.owners.push(new RangeOwner(world, random, play.over).begin());
+    if (this.settings.tags !== undefined)
+      this.owners.push(new TagOwner(world, this.random.fork('tag owner'), play.over));
   }
 
   private beginBackups(): void {

@@ -388,14 +388,23 @@ export class ServerProcess implements Outbox {
 
   scan(token: number, request: PageRequest | KeptPageRequest): void {
     const records = Math.min(request.records, this.random.whole(1, this.world.pageRecords));
+    const { random, disk, world } = this;
+    const mayPass = request.rows !== undefined && world.settings.tags !== undefined;
+    const rows = mayPass && random.chance(0.2) ? random.whole(1, 3) : 0;
+    const read = (store: SimulatedStore, buckets: readonly BucketId[]): Completion => {
+      const whole: PageRequest = { ...request, buckets, records };
+      const passed = rows === 0 ? undefined : disk.store.foreignKey(whole, rows);
+      if (passed === undefined) return { type: 'scanned', token, ...store.scan(whole) };
+      const rest = whole.isReverse ? { start: passed } : { end: `${passed}\0` };
+      const page = store.scan({ ...whole, ...rest });
+      if (!page.more) world.coverage.count('page ended among other rows');
+      return { type: 'scanned', token, ...page, ...(!page.more && { more: true, passed }) };
+    };
     const completion = completionOf(token, () => {
-      if (!('snapshot' in request)) {
-        return { type: 'scanned', token, ...this.disk.store.scan({ ...request, records }) };
-      }
+      if (!('snapshot' in request)) return read(disk.store, request.buckets);
       const part = this.keptPart(request.snapshot, request.bucket);
       if (part === undefined) return { type: 'released', token };
-      const { buckets } = part;
-      return { type: 'scanned', token, ...part.store.scan({ ...request, buckets, records }) };
+      return read(part.store, part.buckets);
     });
     this.completes(token, () => completion);
   }

@@ -49,6 +49,8 @@ export interface Settings {
   readonly attemptMs: number;
   readonly slowness?: Slowness;
   readonly cold?: ColdReads;
+  /** Set if keys have hash tags: see `tagged`. Pages then also end among the rows of other logs. */
+  readonly tags?: 'several' | 'large';
   /** True if every client sends through a `Balancer`; otherwise half of them do. */
   readonly isBalanced?: boolean;
 }
@@ -115,6 +117,13 @@ export function withSlowness(drawn: Settings, random: Prng): Settings {
 export function withColdReads(drawn: Settings, random: Prng): Settings {
   if (!random.chance(0.2)) return drawn;
   return { ...drawn, cold: { rows: random.pick([4, 16, 64]), fetchMs: random.pick([1, 5]) } };
+}
+
+/** Gives keys hash tags, in half of the runs. */
+export function withTags(drawn: Settings, random: Prng): Settings {
+  return random.chance(0.5)
+    ? { ...drawn, tags: random.pick(['several', 'large'] as const) }
+    : drawn;
 }
 
 /** Lets slow servers leave the write path, in half of the runs. */

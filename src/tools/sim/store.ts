@@ -5,7 +5,7 @@ import { assert } from '../../core/common/assert.js';
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
 import { recordHash } from '../../core/common/keyed-hash.js';
-import { isStoredAsLost } from '../../core/protocol/causal-record.js';
+import { isCausalStore, isStoredAsLost } from '../../core/protocol/causal-record.js';
 import {
   DamagedBucket,
   damageMark,
@@ -282,6 +282,18 @@ export class SimulatedStore implements StateStore {
     });
     found.sort((left, right) => inOrder(left.key, right.key) * (isReverse ? -1 : 1));
     return pageOf({ get: (bucket, key) => this.get(bucket, key, false, null) }, found, request);
+  }
+
+  /** Returns the key of the `rows`th row of other buckets that a scan passes, if there is one. */
+  foreignKey({ buckets, start, end, isReverse }: PageRequest, rows: number): Key | undefined {
+    const keys = Array.from(this.live.keys()).flatMap((bucket) => {
+      if (buckets.includes(bucket) || isCausalStore(bucket) !== isCausalStore(buckets[0]!))
+        return [];
+      const all = this.keysOf(bucket);
+      const within = all.slice(placeOf(all, start), end === '' ? all.length : placeOf(all, end));
+      return isReverse ? within.slice(-rows) : within.slice(0, rows);
+    });
+    return keys.toSorted(inOrder).at(isReverse ? -rows : rows - 1);
   }
 
   /** Returns a store with these buckets as they are now, and with `writes`. */

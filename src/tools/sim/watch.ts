@@ -4,6 +4,7 @@ import type { Operation, Result } from '../../core/common/operation.js';
 import { isRead } from '../../core/common/operation-kinds.js';
 import { Code } from '../../core/common/codes.js';
 import type { StorageServer } from '../../core/server/storage-server.js';
+import { hashedPart } from '../../core/view/key-location.js';
 import { describeSlow, isSlow } from '../../core/view/slow-members.js';
 import { hasLeft, type View } from '../../core/view/view.js';
 import type { Violation } from '../checkers/history.js';
@@ -46,8 +47,17 @@ export class Watch {
     }
   }
 
-  /** Checks that an acknowledged write is on the required number of replicas. */
-  answered({ self, view }: StorageServer, { kind, context }: Operation, result: Result): void {
+  /**
+   * Checks that an acknowledged write is on the required number of replicas, and that keys with one
+   * hash tag have needed only one log.
+   */
+  answered({ self, view }: StorageServer, operation: Operation, result: Result): void {
+    const { kind, context, writes, reads } = operation;
+    if (result.participants > 1) {
+      const keys = writes?.map(({ key }) => key) ?? reads?.keys ?? [];
+      const what = `${result.participants} logs took part for the keys ${keys.join(' ')}`;
+      if (new Set(keys.map(hashedPart)).size === 1) this.report('tag', 'D3', what);
+    }
     // Each log of a distributed commit has its own replicas.
     if (isRead(kind) || result.participants > 1) return;
     if (context !== null || result.code !== Code.Ok || result.server !== self) return;

@@ -52,16 +52,27 @@ test('a checkpoint keeps the marks of a bucket apart from its vector', () => {
 });
 
 describe('a tombstone', () => {
-  test('with a long key counts against a bound in bytes', () => {
+  test('counts against a bound in bytes, of which one bucket may take half', () => {
     const all = Array.from({ length: 1024 }, (_, id) => new CausalBucket(id, 1));
     const host = { view: viewOf(1, rowOf(1, [1]), [1]) } as never;
     const clock = { time: 1, isConfirmed: true };
     const tombstones = new Tombstones(host, clock, new Map(all.entries()), null as never);
-    for (let at = 0; at < 100; at += 1) {
-      tombstones.onRecords(all[0]!, [recordOf({ key: `${KEY}${at}`.padEnd(4096) })]);
-    }
-    // The share of the bucket is 128 KiB.
-    expect([tombstones['pending'].get(0)!.size, tombstones['crowded'].has(0)]).toEqual([31, true]);
+    const long = 'k'.repeat(2 ** 16 - 256);
+    const remembered = (id: number): [number, boolean] => {
+      for (let at = 0; at < 1100; at += 1) {
+        tombstones.onRecords(all[id]!, [
+          recordOf({ key: `${KEY}${at}/${long}`.slice(0, long.length) }),
+        ]);
+      }
+      return [tombstones['pending'].get(id)!.size, tombstones['crowded'].has(id)];
+    };
+    // Each takes 64 KiB, which is the share of a bucket in the other half.
+    expect([remembered(0), remembered(1)]).toEqual([
+      [1024, true],
+      [1, true],
+    ]);
+    tombstones.forget(0);
+    expect(remembered(2)).toEqual([1023, true]);
   });
 
   test('stays until what it has to beat has come (D5)', () => {

@@ -76,12 +76,19 @@ test('remembered writes have a bound in bytes, and a holder gets the forgotten o
   carts.cut(2);
   anna.set(1, 'first', 'value');
   const key = 'k'.repeat(4096);
-  // Just over 128 MiB, and fewer writes than one bucket remembers. The older half is dropped.
+  // Just over 128 MiB. The older half is dropped.
   for (let at = 0; at < 32_500; at += 1) anna.set(1, key, 'value');
   carts.cluster.pass(1000);
   expect(rememberedKeyBytes(carts)).toBeLessThan(65 * 2 ** 20);
   carts.heal();
   expect(carts.held('first')).toEqual(['value', 'value']);
+});
+
+test('one bucket remembers as many writes as many buckets would, so a large tag needs no comparison', () => {
+  const bucket = new CausalBucket(0, 1);
+  for (let number = 1; number <= 100_000; number += 1)
+    bucket['remember']({ number, key: 'k' } as never);
+  expect(bucket['own'].length).toBe(100_000);
 });
 
 test('beyond the bound, a bucket with few remembered writes keeps them for its next push', () => {

@@ -8,6 +8,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { Operation, Result } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
+import { PASSED_ROWS } from '../../../src/core/records/scan-pages.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { Right } from '../../../src/core/view/access.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
@@ -97,6 +98,27 @@ test('a clear deletes its range in bounded steps, and a count has the same keys'
   expect(sizes.reduce((sum, size) => sum + size)).toBe(MANY);
 });
 
+test.each(['ScanLog', 'Count', 'Clear'] as const)(
+  'a %s passes a bounded number of rows in each read',
+  (name) => {
+    const cluster = threeServers();
+    const scan = jest.spyOn(cluster.node(1), 'scan');
+    const numbered = name === 'Clear' ? clear() : {};
+    const limit = name === 'ScanLog' ? 1 : 0;
+    cluster.run(
+      1,
+      Operation.of({
+        ...numbered,
+        kind: OperationKind[name],
+        key: '',
+        limit,
+        timeoutMs: TIMEOUT_MS,
+      }),
+    );
+    expect(scan.mock.calls.map(([, { rows }]) => rows)).toEqual([PASSED_ROWS]);
+  },
+);
+
 test('the count is exact although answers are lost and the log is split meanwhile (D4)', async () => {
   const cluster = filled();
   const parts = BUCKETS.map((bucket) => {
@@ -122,7 +144,7 @@ test('a count gives up after its timeout while the servers have other logs', asy
     return Promise.resolve(Result.of({ code: Code.Ok, log: LOG + 100 }));
   });
   await expect(reads.count(RANGE, 1)).rejects.toMatchObject({ code: 'UNAVAILABLE' });
-  expect(requests).toBe(reads.logs().size);
+  expect(requests).toBe(reads.logs(RANGE).size);
 });
 
 test('a late copy of a step deletes no later value, also after a failover (D4)', () => {

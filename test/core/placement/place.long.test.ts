@@ -1,6 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 
-import { bucketInPool, murmur3 } from '../../../src/core/common/hash.js';
+import { murmur3 } from '../../../src/core/common/hash.js';
+import { bucketInPool } from '../../../src/core/view/key-location.js';
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import type { PlacementCandidate, PlacementTable } from '../../../src/core/placement/placement.js';
 import { placeByRing } from '../../../src/core/placement/bounded-ring.js';

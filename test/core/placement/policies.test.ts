@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import { describe, expect, test } from '@jest/globals';
 
 import { comparePolicies } from '../../../src/core/placement/compare-policies.js';
-import { bucketInPool } from '../../../src/core/common/hash.js';
+import { bucketInPool } from '../../../src/core/view/key-location.js';
 import { place } from '../../../src/core/placement/place.js';
 import { evenSplit, seededSplit } from '../../../src/core/placement/shards.js';
 import { sha1, sha1Modulo } from '../../../src/core/common/sha1.js';

@@ -1,7 +1,7 @@
 // The state of a log whose buckets come from logs that have ended.
 import { describe, expect, test } from '@jest/globals';
 
-import { bucketInPool } from '../../../src/core/common/hash.js';
+import { bucketInPool } from '../../../src/core/view/key-location.js';
 import { DEDUP_LIMITS, type DedupVerdict } from '../../../src/core/protocol/request-results.js';
 import { Entry, EntryKind } from '../../../src/core/protocol/entry.js';
 import { ReplicaState } from '../../../src/core/replication/replica-state.js';

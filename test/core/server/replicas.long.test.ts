@@ -1,7 +1,7 @@
 // Logs with several buckets, and what servers do when these get other logs.
 import { describe, expect, test } from '@jest/globals';
 
-import { bucketInPool } from '../../../src/core/common/hash.js';
+import { bucketInPool } from '../../../src/core/view/key-location.js';
 import type { LogId, Ordinal } from '../../../src/core/common/ids.js';
 import { Heartbeat, type ReplicaMeta } from '../../../src/core/protocol/messages.js';
 import { ConditionKind } from '../../../src/core/common/operation.js';

@@ -10,7 +10,7 @@ import { expect, jest, test } from '@jest/globals';
 import { internals } from '../../../src/client/internal.js';
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { bucketInPool } from '../../../src/core/common/hash.js';
+import { bucketInPool } from '../../../src/core/view/key-location.js';
 import { blockRow, Row } from '../../../src/core/ordered/rows.js';
 import { causalStore } from '../../../src/core/protocol/causal-record.js';
 import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';

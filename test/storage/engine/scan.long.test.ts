@@ -39,6 +39,14 @@ function plain({ records, more }: ScanPage): unknown {
   return [records.map(({ key, value, version }) => [key, value.join(), version]), more];
 }
 
+/** Reads a range to its end. Each page begins after the key that the last one has passed. */
+async function pagesOf(engine: Engine, request: PageRequest): Promise<(readonly StoredRecord[])[]> {
+  const { records, more, passed = records.at(-1)?.key } = await engine.scan(request);
+  if (!more) return [records];
+  const rest = restOf(request, passed!, request.isReverse);
+  return [records, ...(await pagesOf(engine, { ...request, ...rest }))];
+}
+
 /** Keys that begin each other, with the bytes that row keys escape. */
 const key = fc.string({
   unit: fc.constantFrom('\0', '\x01', '\x02', '\xff'),
@@ -91,6 +99,9 @@ test('the engine and the simulated store return the same pages', async () => {
         if (action === 'reopen') engine = await engine.close().then(() => open(directory));
         for (const request of pages) {
           expect(plain(await engine.scan(request))).toEqual(plain(store.scan(request)));
+          const records = (await pagesOf(engine, { ...request, rows: 1 })).flat();
+          const all = store.scan({ ...request, records: 1000 });
+          expect(plain({ records, more: false })).toEqual(plain(all));
         }
         for (const bucket of BUCKETS)
           expect({ ...engine.counts(bucket) }).toEqual(store.counts(bucket));
@@ -395,6 +406,20 @@ test('pages that pass a limited number of rows have each record once, with the n
   expect(pages.flat()).toEqual(own);
   expect(pages).toContainEqual([]);
 });
+
+test.each([false, true])(
+  'pages end among the rows of a large tag of another bucket, in reverse: %s',
+  async (isReverse) => {
+    const engine = await open(await temporaryDirectory());
+    for (const name of MANY) engine.put(1, record(`{large}${name}`));
+    for (const name of ['a', '~']) engine.put(0, record(name));
+    await engine.settled();
+    const pages = await pagesOf(engine, { ...ALL, buckets: [0], isReverse, rows: 100 });
+    await engine.close();
+    expect(pages.flat().map((one) => one.key)).toEqual(isReverse ? ['~', 'a'] : ['a', '~']);
+    expect(pages.length).toBeGreaterThanOrEqual(MANY.length / 1000);
+  },
+);
 
 test('bulk pages end early where the layers have many writes, and lose none of them', async () => {
   const engine = await filled(await temporaryDirectory());

@@ -69,7 +69,7 @@ export class BackupClient {
         // The backup reports that it lacks damaged records.
         if (page.records.some(isDamageMark)) return true;
         for (const record of page.records) records.set(record.key, record);
-        [start, more] = [`${page.records.at(-1)?.key}\0`, page.more];
+        [start, more] = [`${page.passed || page.records.at(-1)?.key}\0`, page.more];
       }
     }
     this.taken.push({ invoked, completed, records });

@@ -1,6 +1,6 @@
 import type { HashedStore } from '../../../client/store/hashed-store.js';
 import { Code, CODES } from '../../../core/common/codes.js';
-import { bucketInPool } from '../../../core/common/hash.js';
+import { bucketInPool } from '../../../core/view/key-location.js';
 import type { BucketId, Key } from '../../../core/common/ids.js';
 import { ConditionKind, Operation, type ReadSet, Result } from '../../../core/common/operation.js';
 import { isRead, OperationKind } from '../../../core/common/operation-kinds.js';

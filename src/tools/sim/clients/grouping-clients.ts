@@ -1,5 +1,5 @@
 import type { HashedStore } from '../../../client/store/hashed-store.js';
-import { bucketInPool } from '../../../core/common/hash.js';
+import { bucketInPool } from '../../../core/view/key-location.js';
 import type { Key } from '../../../core/common/ids.js';
 import { ConditionKind } from '../../../core/common/operation.js';
 import { sleep } from '../../../runtime/clock.js';

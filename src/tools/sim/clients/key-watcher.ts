@@ -7,7 +7,7 @@ import type { Entry } from '../../../core/protocol/entry.js';
 import { OperationKind } from '../../../core/common/operation-kinds.js';
 import type { KeyRange, KeyVersion } from '../../../core/common/ordered.js';
 import { intentFor } from '../../../core/hashed/entry-changes.js';
-import { bucketOf } from '../../../core/view/key-location.js';
+import { bucketOf, tagOf } from '../../../core/view/key-location.js';
 import { LogPositions } from '../../../core/view/log-positions.js';
 import { keyIn, storedRange } from '../../../core/view/namespace.js';
 import { sleep } from '../../../runtime/clock.js';
@@ -40,7 +40,7 @@ export class KeyWatcher {
   idle = false;
   private readonly name: string;
   private readonly application: Application;
-  private readonly buckets: readonly BucketId[];
+  private buckets: readonly BucketId[] = [];
   private store!: HashedStore;
   /** Time when the present watch was requested. */
   private askedMs = 0;
@@ -57,14 +57,18 @@ export class KeyWatcher {
     private readonly options: KeyWatcherOptions,
   ) {
     this.name = `watcher ${index}`;
-    this.buckets = Array.from(Array(world.settings.view.bucketCount).keys());
     const application = new Application(world, CLIENTS + 600 + index, random.fork('process'));
     this.application = application;
-    world.onAnswer.set(application.node, ({ ordered }, { code }) => {
+    world.onAnswer.set(application.node, ({ ordered, bucket }, { code }) => {
+      const isTagged = ordered?.type === 'follow' && tagOf(options.range.start) !== '';
+      if (isTagged && bucket !== bucketOf(options.range.start, world.view)) {
+        history.violated(`${this.name} follows bucket ${bucket}, which does not have its tag`);
+      }
       if (code === Code.Compacted && ordered?.type === 'follow') this.compacted.push(ordered.after);
     });
     application.run(async () => {
       this.store = await application.open(options.namespace ?? 'default');
+      this.buckets = this.store.reads({}).buckets(options.range);
       this.awaitEnd();
       while (!this.idle) await this.watch().catch((error) => this.onError(error));
       await application.close();
@@ -122,8 +126,10 @@ export class KeyWatcher {
   }
 
   private positionsIn({ token }: ChangeBatch): LogPositions {
-    const { length } = this.buckets;
-    return this.store.scope.positionIn(token, (text) => LogPositions.read(text, 0, length));
+    const { buckets, store } = this;
+    return store.scope.positionIn(token, (text) => {
+      return LogPositions.read(text, buckets[0]!, buckets.length);
+    });
   }
 
   private onError(error: unknown): void {

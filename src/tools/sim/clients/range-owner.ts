@@ -1,5 +1,5 @@
 import { Code } from '../../../core/common/codes.js';
-import { bucketInPool } from '../../../core/common/hash.js';
+import { bucketInPool } from '../../../core/view/key-location.js';
 import type { BucketId, Key } from '../../../core/common/ids.js';
 import { ConditionKind } from '../../../core/common/operation.js';
 import { OperationKind } from '../../../core/common/operation-kinds.js';
@@ -76,9 +76,10 @@ export class RangeOwner extends Owner {
   private *count(start: Key, end: Key): Steps {
     const { bucketsOf, settings } = this.world;
     const bucket = bucketInPool(this.random.pick(KEYS), settings.view);
-    const { count, log } = yield { kind: OperationKind.Count, key: start, end, bucket };
+    const step = yield { kind: OperationKind.Count, key: start, end, bucket };
+    const { count, log, more, records } = step;
     const { length } = Array.from(this.keys.keys())
-      .filter((key) => key >= start && key < end)
+      .filter((key) => key >= start && key < end && (!more || key <= records[0]!.key))
       .filter((key) => bucketsOf.get(log)?.includes(bucketInPool(key, settings.view)));
     if (count !== length) this.violated(`a count found ${count} of ${length} keys`, 'D1');
   }

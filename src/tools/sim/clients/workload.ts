@@ -1,4 +1,4 @@
-import { bucketInPool } from '../../../core/common/hash.js';
+import { bucketInPool } from '../../../core/view/key-location.js';
 import { toDecimal } from '../../../core/common/decimal.js';
 import type { BucketId, Key, Version } from '../../../core/common/ids.js';
 import { type ConditionalWrite, ConditionKind } from '../../../core/common/operation.js';
@@ -7,6 +7,7 @@ import { balanceOf } from '../../checkers/transactions.js';
 import type { Script, Wish } from './client.js';
 import { type Call, toBytes } from '../../checkers/history.js';
 import type { Prng } from '../../checkers/prng.js';
+import type { Settings } from '../settings.js';
 
 /** Initial balance of every account. */
 export const BALANCE = 100;
@@ -95,6 +96,16 @@ export function some<T>(random: Prng, list: readonly T[], count: number): T[] {
     chosen.push(...left.splice(random.whole(0, left.length - 1), 1));
   }
   return chosen;
+}
+
+/** Adds one of several hash tags to most keys, or the same one to every third. */
+export function tagged(keys: readonly Key[], tags: Settings['tags'], random: Prng): Key[] {
+  if (tags === undefined) return [...keys];
+  const first = random.whole(0, 2);
+  return keys.map((key, at) => {
+    if (tags === 'large') return (first + at) % 3 === 0 ? `{large}${key}` : key;
+    return key + random.pick(['', '{a}', '{a}', '{b}', '{b}{a}', '{}{a}']);
+  });
 }
 
 /** The data that the clients of one run share. */

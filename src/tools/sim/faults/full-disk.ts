@@ -1,4 +1,4 @@
-import { bucketInPool } from '../../../core/common/hash.js';
+import { bucketInPool } from '../../../core/view/key-location.js';
 import type { Ordinal } from '../../../core/common/ids.js';
 import { Code } from '../../../core/common/codes.js';
 import type { LogRow } from '../../../core/view/view.js';

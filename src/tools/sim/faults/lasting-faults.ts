@@ -1,5 +1,5 @@
 import type { Prng } from '../../checkers/prng.js';
-import { bucketInPool } from '../../../core/common/hash.js';
+import { bucketInPool } from '../../../core/view/key-location.js';
 import type { Key, Ordinal } from '../../../core/common/ids.js';
 import type { Host, World } from '../world.js';
 

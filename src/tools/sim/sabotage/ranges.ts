@@ -1,9 +1,18 @@
+import { BucketReads } from '../../../client/store/bucket-reads.js';
 import { Operation } from '../../../core/common/operation.js';
 import { Scans } from '../../../core/hashed/scans.js';
+import { commonStart } from '../../../core/view/access.js';
+import { bucketOf } from '../../../core/view/key-location.js';
+import type { Settings } from '../settings.js';
 import { during, wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { contended, type Sabotage } from './sabotage.js';
 import { HashedKeys } from '../../../core/hashed/hashed-keys.js';
 import { HashedRecords } from '../../../core/hashed/hashed-records.js';
+
+/** Three logs, and keys with hash tags. */
+function tagsInLogs(drawn: Settings): Settings {
+  return { ...contended(drawn), clients: 1, disk: drawn.disk, tags: 'several' };
+}
 
 /** Sabotages of scans, counts, expires and clears. */
 export const RANGES: readonly Sabotage[] = [
@@ -22,6 +31,22 @@ export const RANGES: readonly Sabotage[] = [
     install: () =>
       wrap(Scans.prototype, 'count', (original, _scans, [request, operation]) => {
         original(request, Operation.of({ ...operation, end: '' }));
+      }),
+  },
+  {
+    name: 'tag-asks-all-logs',
+    breaks: 'D1: a range within a hash tag is read from all logs',
+    settings: tagsInLogs,
+    install: () => wrap(BucketReads.prototype, 'onlyBucketOf', () => null),
+  },
+  {
+    name: 'brace-asks-one-log',
+    breaks: 'D1: a range whose prefix has braces but no hash tag is read from one log',
+    settings: tagsInLogs,
+    install: () =>
+      wrap(BucketReads.prototype, 'onlyBucketOf', (original, reads, [range]) => {
+        const prefix = commonStart(range);
+        return prefix.includes('}') ? bucketOf(prefix, reads.view()) : original(range);
       }),
   },
   {
