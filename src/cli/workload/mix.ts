@@ -40,6 +40,8 @@ export interface Mix {
   readonly valueBytes: number;
   /** Number of keys that a transaction writes. Default 2. */
   readonly transactionKeys?: number;
+  /** True if the keys share a hash tag in pairs. A transaction then writes one pair. */
+  readonly hasTags?: boolean;
   /** Times to live of loaded and updated records, with their shares. Default: unlimited. */
   readonly ttls?: readonly (readonly [ttlMs: number, share: number])[];
 }

@@ -122,6 +122,10 @@ export class Workload {
   private transact(store: WorkloadStore, count: number): Promise<unknown> {
     if (count > this.records) throw new RangeError(`${count} keys of ${this.records}`);
     const keys = new Set<string>();
+    if (this.mix.hasTags === true) {
+      const record = this.distribution.next();
+      keys.add(this.keyOf(record)).add(this.keyOf(record ^ 1));
+    }
     while (keys.size < count) keys.add(this.nextKey());
     return store.setr(Array.from(keys, (key) => ({ key, value: this.value() })));
   }
@@ -150,7 +154,8 @@ export class Workload {
     const [index, count] = this.process;
     const beyond = record - this.records;
     const number = beyond < 0 ? record : this.records + beyond * count + index;
-    const key = this.prefix + String(number).padStart(this.digits, '0');
+    const digits = String(number).padStart(this.digits, '0');
+    const key = this.prefix + (this.mix.hasTags === true ? `{${number >> 1}}${digits}` : digits);
     // V8 joins the parts of a string on first use, which must not happen during the measurement.
     return Buffer.from(key).toString();
   }

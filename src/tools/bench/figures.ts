@@ -20,6 +20,8 @@ export const FIGURES = {
   withoutEtcdLeaderMs: "longest if etcd's leader stays, ms",
   withEtcdLeaderMs: "longest if etcd's leader is lost, ms",
   serverMicroseconds: 'server CPU, µs/op',
+  loopMicroseconds: 'event loops, µs/op',
+  loopPercent: 'busiest event loop, % of its limit',
   clientMicroseconds: 'client CPU, µs/op',
   idleMsPerSecond: 'CPU of a server, ms/s',
   cpuSeconds: 'CPU, s',
@@ -124,6 +126,11 @@ export function threadsCpuMs(pids: readonly number[]): number {
     return readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}/schedstat`);
   });
   return files.reduce((sum, file) => sum + Number.parseInt(readFileSync(file, 'utf8')) / 1e6, 0);
+}
+
+/** Returns the CPU time of the main thread of a process, in ms. */
+export function loopCpuMs(pid: number): number {
+  return Number.parseInt(readFileSync(`/proc/${pid}/task/${pid}/schedstat`, 'utf8')) / 1e6;
 }
 
 /** Returns the CPU time of this process's finished children, in ms. */

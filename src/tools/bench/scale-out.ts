@@ -1,5 +1,8 @@
-// Throughput by the number of servers. Each server gets the same share of a core, so that one
-// machine stands for several.
+// Peak throughput by the number of servers. Each event loop gets the same part of a core, so that
+// one machine stands for several. The other threads have no limit, because a larger machine has
+// more cores for them, but no faster loop.
+import { setTimeout as sleep } from 'node:timers/promises';
+
 import { wholeNumber } from '../../cli/options.js';
 import { count } from '../../cli/output.js';
 import type { Mix } from '../../cli/workload/mix.js';
@@ -7,39 +10,41 @@ import { internals } from '../../client/internal.js';
 import { isSlow } from '../../core/view/slow-members.js';
 import { isUp } from '../../core/view/view.js';
 import { CpuCell } from '../harness/cpu-cell.js';
-import type { Place } from '../harness/local-cluster.js';
-import { errorsOf, figuresOf, ratiosText } from './figures.js';
+import { errorsOf, figuresOf, loopCpuMs, ratiosText } from './figures.js';
 import { type KvsSystem, startKvs } from './kvs.js';
 import { READ, transactions, WRITE } from './mixes.js';
 import { namesIn, type Sample, valueOf } from './results.js';
-import { option, type Runner, type Scenario, type Settings } from './runner.js';
+import { ONLY, option, type Runner, type Scenario, type Settings } from './runner.js';
 import type { Surroundings } from './system.js';
 import { markdown } from './tables.js';
 
-const CORES = 0.25;
-const MIXES = { set: WRITE, get: READ, setr: transactions(2) } as const;
+/** `cores`: the limit of each loop. `warmUp`: its share of the warm-up. */
+interface Row {
+  readonly row: string;
+  readonly mix: Mix;
+  readonly cores: number;
+  readonly warmUp: number;
+}
 
-/** `callers`: for each server. Kubernetes enforces CPU limits in periods of 100 ms. */
-const SHORT = { name: 'period 10 ms', periodMs: 10, callers: 64 };
-const LONG = { name: 'period 100 ms', periodMs: 100, callers: 64 };
-const CROWDED = { name: 'period 100 ms, 16 times the callers', periodMs: 100, callers: 1024 };
-type Condition = typeof SHORT;
-/** Load before a turn is measured, in which the queues fill. */
-const LEAD_SECONDS = 1;
-
-/**
- * Shares of the warm-up. Transactions have the most code to compile. The mixes repeat, because
- * a new kind of operation makes V8 discard code that it has optimised for the others.
- */
-const WARM_UP = [
-  { ...LONG, mix: MIXES.set, share: 0.1 },
-  { ...LONG, mix: MIXES.get, share: 0.05 },
-  { ...LONG, mix: MIXES.setr, share: 0.3 },
-  ...Object.values(MIXES).map((mix) => ({ ...CROWDED, mix, share: 0.05 })),
-  { ...LONG, mix: MIXES.setr, share: 0.2 },
-  { ...LONG, mix: MIXES.get, share: 0.05 },
-  { ...LONG, mix: MIXES.set, share: 0.15 },
+const TAGGED: Mix = { ...transactions(2), hasTags: true };
+const WRITES: readonly Row[] = [
+  { row: 'set', mix: WRITE, cores: 0.15, warmUp: 0.25 },
+  { row: 'setr of random keys', mix: transactions(2), cores: 0.15, warmUp: 0.5 },
+  { row: 'setr with a hash tag', mix: TAGGED, cores: 0.15, warmUp: 0.2 },
 ];
+/** With a higher limit, the clients could not saturate six servers. */
+const READS: Row = { row: 'get, shared role', mix: READ, cores: 0.1, warmUp: 0.05 };
+
+/** Callers for each server. With fewer, the rate would show the size of batches, not a capacity. */
+const CALLERS = 1024;
+/** Small batches run the code of each message often, and large ones that of each operation. */
+const WARM_UP_CALLERS = [16, 256];
+/** Load before a turn is measured, in which the queues fill. */
+const LEAD_SECONDS = 1.5;
+/** Reads need no long turn, because no write-back falls into it. */
+const READ_SECONDS = 3;
+/** A team shares the role of its primary after 30 s of saturation. */
+const SHARING = { seconds: 35, attempts: 3 } as const;
 
 interface Options extends Settings {
   readonly servers: readonly number[];
@@ -51,15 +56,17 @@ interface Options extends Settings {
 export const SCALE_OUT: Scenario<Options> = {
   title: 'Throughput by the number of servers',
   options: [
-    option('--servers <list>', 'sizes of the clusters', sizesOf, [3, 4, 5, 6]),
+    option('--servers <list>', 'sizes of the clusters', sizesOf, [3, 4, 6]),
     // A shorter turn may miss the bursts in which servers write to their storage engine.
-    option('--seconds <n>', 'of a turn', Number, 8),
-    option('--warm-up <seconds>', 'for each server of a cluster, without the limit', Number, 15),
-    option('--records <n>', 'number of records', wholeNumber(100, 2 ** 31), 50_000),
+    option('--seconds <n>', 'of a turn of writes', Number, 8),
+    option('--warm-up <seconds>', 'for each server of a cluster, without the limit', Number, 7),
+    // Three times what a server collects before it writes to its storage engine.
+    option('--records <n>', 'records for each server', wholeNumber(100, 2 ** 31), 40_000),
+    ONLY,
   ],
   statedOptions: ['seconds', 'warmUp', 'records'],
   extentOf: ({ seconds, records, warmUp }) =>
-    `${seconds} s on ${count(records)} records, after ${warmUp} s of warm-up for each server`,
+    `${seconds} s, with ${count(records)} records and ${warmUp} s of warm-up for each server`,
   summaryOf,
   async measure(runner, settings) {
     // Without the permission, the run ends here.
@@ -77,62 +84,114 @@ function sizesOf(list: string): number[] {
   return list.split(',').map((size) => wholeNumber(1, 100)(size));
 }
 
-function rowOf(operation: string, { name }: Condition): string {
-  return `${operation}, ${name}`;
-}
-
 async function measureSize(
   runner: Runner,
   around: Surroundings,
   servers: number,
   { rounds, seconds, warmUp, records }: Options,
 ): Promise<void> {
-  const side = `${servers} servers`;
-  const { system, cells } = await startInCells(servers, around);
-  const takeViews = watchViews(system);
-  const load = async (mix: Mix, callers: number, forSeconds: number, leadSeconds = 0) => {
-    const turn = { name: side, mix, records, inFlight: callers * servers, leadSeconds };
-    const reports = await system.load({ ...turn, seconds: forSeconds });
-    const { epochs, marks } = takeViews();
-    return { figures: { ...figuresOf(reports), epochs }, faults: [...errorsOf(reports), ...marks] };
-  };
-  await system.fill(WRITE, records);
-  // Under the limit, the threads of the compiler would use up the quota.
-  runner.note(`${side}: warming up for ${warmUp * servers} s`);
-  for (const { mix, callers, share } of WARM_UP) {
-    const { faults } = await load(mix, callers, share * warmUp * servers);
-    for (const fault of faults) runner.fail(`warm-up; ${side}: ${fault}`);
+  const cluster = await LimitedCluster.start(runner, around, servers, records * servers);
+  const rows = [...WRITES, READS].filter(({ row }) => runner.selects(row));
+  await cluster.prepare(rows, warmUp * servers);
+  for (const [round, row] of runner.inTurns(rows.filter((one) => one !== READS))) {
+    await cluster.measure(row, round, seconds);
   }
-  await system.cluster.settled(servers);
-  for (let round = 1; round <= rounds; round += 1) {
-    for (const [operation, mix] of Object.entries(MIXES)) {
-      for (const condition of [SHORT, LONG, CROWDED]) {
-        for (const cell of cells) cell.limit(CORES, condition.periodMs);
-        const measured = await load(mix, condition.callers, seconds, LEAD_SECONDS);
-        runner.add({ row: rowOf(operation, condition), side, round, ...measured });
+  // The reads come last, because writes would run on the additional logs.
+  if (!rows.includes(READS)) return;
+  await cluster.shareRoles();
+  for (let round = 1; round <= rounds; round += 1)
+    await cluster.measure(READS, round, READ_SECONDS);
+}
+
+/** A cluster whose servers have their event loops in control groups. The view leader is in none. */
+class LimitedCluster {
+  private readonly side: string;
+  private readonly takeViews: ReturnType<typeof watchViews>;
+
+  private constructor(
+    private readonly runner: Runner,
+    private readonly system: KvsSystem,
+    private readonly cells: readonly CpuCell[],
+    private readonly records: number,
+  ) {
+    this.side = `${cells.length} servers`;
+    this.takeViews = watchViews(system);
+  }
+
+  static async start(runner: Runner, around: Surroundings, servers: number, records: number) {
+    const cells = Array.from({ length: servers }, (_, at) => new CpuCell(`${at}-of-${servers}`));
+    const create: Surroundings['create'] = (options) => {
+      // The scrub comes in bursts, which would use up a small limit during a turn.
+      const cluster = around.create({ ...options, serverOptions: ['--scrub-interval', '1h'] });
+      around.defer(async () => {
+        await cluster.killAll();
+        for (const cell of cells) cell.remove();
+      });
+      return cluster;
+    };
+    const side = { name: 'kvs', servers, clientOptions: { hasDefaultTimeout: true } };
+    const system = await startKvs(side, { ...around, create });
+    return new LimitedCluster(runner, system, cells, records);
+  }
+
+  /** Fills and warms up without the limit, under which compiling would take minutes. */
+  async prepare(rows: readonly Row[], seconds: number): Promise<void> {
+    const { system, cells, records } = this;
+    if (rows.some(({ mix }) => mix !== TAGGED)) await system.fill(WRITE, records);
+    if (rows.some(({ mix }) => mix === TAGGED)) await system.fill(TAGGED, records);
+    for (const callers of WARM_UP_CALLERS) {
+      for (const { mix, warmUp } of rows) {
+        await this.unmeasured(mix, callers, (warmUp * seconds) / WARM_UP_CALLERS.length);
       }
     }
+    await system.cluster.settled(cells.length);
+    for (const [at, pid] of system.servers().entries()) cells[at]!.take(pid);
+  }
+
+  /** Saturates the primaries with reads until every server is one. */
+  async shareRoles(): Promise<void> {
+    const { system, cells } = this;
+    for (const cell of cells) cell.limit(READS.cores);
+    for (let attempts = 0; ; attempts += 1) {
+      const { logs } = await internals(system.client).view();
+      const primaries = new Set(Array.from(logs.values(), ({ replicas }) => replicas[0]));
+      if (primaries.size === cells.length) return;
+      if (attempts === SHARING.attempts) throw new Error('a team has not shared its role');
+      await this.unmeasured(READ, CALLERS, SHARING.seconds);
+    }
+  }
+
+  async measure({ row, mix, cores }: Row, round: number, seconds: number): Promise<void> {
+    for (const cell of this.cells) cell.limit(cores);
+    const [{ figures, faults }, used] = await Promise.all([
+      this.load(mix, CALLERS, seconds, LEAD_SECONDS),
+      sleep(1000 * LEAD_SECONDS).then(() => coresOfLoops(this.system.servers(), seconds)),
+    ]);
+    const loopMicroseconds = (1e6 * used.reduce((sum, one) => sum + one)) / figures.perSecond!;
+    const loops = { loopMicroseconds, loopPercent: (100 * Math.max(...used)) / cores };
+    this.runner.add({ row, side: this.side, round, figures: { ...figures, ...loops }, faults });
+  }
+
+  private async unmeasured(mix: Mix, callers: number, seconds: number): Promise<void> {
+    const { faults } = await this.load(mix, callers, seconds, 0);
+    for (const fault of faults) this.runner.fail(`warm-up; ${this.side}: ${fault}`);
+  }
+
+  /** Two processes have their own connections, so that the calls do not move in one convoy. */
+  private async load(mix: Mix, callers: number, seconds: number, leadSeconds: number) {
+    const { side: name, records, cells } = this;
+    const turn = { name, mix, records, seconds, leadSeconds, processes: 2 };
+    const reports = await this.system.load({ ...turn, inFlight: callers * cells.length });
+    const { epochs, marks } = this.takeViews();
+    return { figures: { ...figuresOf(reports), epochs }, faults: [...errorsOf(reports), ...marks] };
   }
 }
 
-/** Starts each server in a control group of its own. The view leader is in none. */
-async function startInCells(servers: number, around: Surroundings) {
-  const cells: CpuCell[] = [];
-  const place = (name: string): Place => {
-    const cell = name.startsWith('server') ? new CpuCell(`${name}-of-${servers}`) : null;
-    if (cell !== null) cells.push(cell);
-    return { prefix: cell?.prefix ?? [], host: '127.0.0.1' };
-  };
-  const create: Surroundings['create'] = (options) => {
-    const cluster = around.create({ ...options, place });
-    around.defer(async () => {
-      await cluster.killAll();
-      for (const cell of cells) cell.remove();
-    });
-    return cluster;
-  };
-  const side = { name: 'kvs', servers, clientOptions: { hasDefaultTimeout: true } };
-  return { system: await startKvs(side, { ...around, create }), cells };
+/** Resolves to the part of a core that the main thread of each process uses during `seconds`. */
+async function coresOfLoops(pids: readonly number[], seconds: number): Promise<number[]> {
+  const [before, beganMs] = [pids.map(loopCpuMs), performance.now()];
+  await sleep(1000 * seconds);
+  return pids.map((pid, at) => (loopCpuMs(pid) - before[at]!) / (performance.now() - beganMs));
 }
 
 /** Returns a function that reports the epochs and the slow or down servers since its last call. */
@@ -159,24 +218,10 @@ function watchViews({ client }: KvsSystem): () => { epochs: number; marks: strin
 function summaryOf(samples: readonly Sample[]): string {
   const sides = namesIn(samples, 'side');
   const [first = ''] = sides;
-  const rate = (operation: string, condition: Condition, side: string): number => {
-    return valueOf(samples, { row: rowOf(operation, condition), side, figure: 'perSecond' }) ?? NaN;
-  };
-  const lines = [['ratio of throughput', ...sides]];
-  const add = (name: string, ratio: (side: string) => number): void => {
-    lines.push([name, ...sides.map((side) => ratiosText([ratio(side)].filter(Number.isFinite)))]);
-  };
-  for (const at of [SHORT, LONG]) {
-    for (const name of ['set', 'get']) {
-      add(`${name} ÷ ${first}, ${at.name}`, (side) => rate(name, at, side) / rate(name, at, first));
-    }
-    add(`setr ÷ set, ${at.name}`, (side) => rate('setr', at, side) / rate('set', at, side));
-  }
-  for (const name of Object.keys(MIXES)) {
-    add(`${name}, 16 times the callers ÷ the best rate, ${LONG.name}`, (side) => {
-      const crowded = rate(name, CROWDED, side);
-      return crowded / Math.max(crowded, rate(name, LONG, side));
-    });
-  }
-  return markdown(lines, 1);
+  const lines = namesIn(samples, 'row').map((row) => {
+    const rate = (side: string) => valueOf(samples, { row, side, figure: 'perSecond' }) ?? NaN;
+    const ratios = sides.map((side) => [rate(side) / rate(first)].filter(Number.isFinite));
+    return [row, ...ratios.map(ratiosText)];
+  });
+  return markdown([[`peak rate ÷ ${first}`, ...sides], ...lines], 1);
 }

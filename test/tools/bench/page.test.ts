@@ -73,17 +73,15 @@ test('a new result replaces only its rows, and the page names the source of each
 
 test('the page begins with the throughput by the number of servers, and its ratios', () => {
   const samples = Object.entries({
-    'set, period 100 ms': [100, 200],
-    'setr, period 100 ms': [90, 50],
-    'set, period 100 ms, 16 times the callers': [300, 160],
+    set: [100, 200],
+    'setr of random keys': [90, 45],
   }).flatMap(([row, [three = 0, six = 0]]) => {
     return rowOf(row, { '3 servers': { perSecond: three }, '6 servers': { perSecond: six } });
   });
   const [, first] = pageOf({ ...SAVED, 'scale-out': [{ ...resultOf('a'), samples }] }).split('## ');
   expect(first!.match(/^.*×.*/gm)).toEqual([
-    '| set ÷ 3 servers, period 100 ms | **1×** | **2×** |',
-    '| setr ÷ set, period 100 ms | **0.9×** | **0.25×** |',
-    '| set, 16 times the callers ÷ the best rate, period 100 ms | **1×** | **0.8×** |',
+    '| set | **1×** | **2×** |',
+    '| setr of random keys | **1×** | **0.5×** |',
   ]);
 });
 

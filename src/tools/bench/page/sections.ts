@@ -20,14 +20,17 @@ export interface Section {
 /** What kvs is for. The page shows these before the losses. */
 export const LEADING: Readonly<Record<string, Section>> = {
   'scale-out': {
-    notes: `Each server has 64 callers and a CPU limit of a quarter of a core, so that one machine
-stands for several. Linux enforces the limit in periods; Kubernetes uses 100 ms. A \`setr\` writes
-two random keys. The clusters run one after the other, and the ratios are those of the medians.
-The reads end before a primary [shares its role](placement.md#teams), so one of three servers
-answers them, and two of six.`,
-    charts: ['set', 'get', 'setr'].map((title) => {
-      return { name: `scale-out-${title}`, title, figure: 'perSecond', rows: RegExp(`^${title},`) };
-    }),
+    notes: `These are peak rates, with 1,024 callers for each server. One machine stands for
+several: each server's event loop is limited to 0.15 of a core, or 0.1 for reads, so only the ratios
+apply to real machines. A \`setr\` writes two keys, which are random or share a
+[hash tag](nodejs.md#hash-tags). The reads are measured after each team has
+[shared the role](placement.md#teams) of its primary. The clusters run one after the other, and the
+ratios are those of the medians.`,
+    charts: [
+      { name: 'scale-out-set', title: 'set', figure: 'perSecond', rows: /^set$/ },
+      { name: 'scale-out-setr', title: 'setr', figure: 'perSecond', rows: /^setr/ },
+      { name: 'scale-out-get', title: 'get', figure: 'perSecond', rows: /^get/ },
+    ],
     others: ['3 servers'],
     compared: ['perSecond'],
   },
