@@ -108,11 +108,11 @@ test('keys with one hash tag commit in one log, and keep their cursors and watch
       };
     }),
   );
-  let isMoving = true;
+  const joined = new AbortController();
   const logs = new Set<number>();
   const written = tags.map(async ({ keys }) => {
     const versions: number[] = [];
-    while (isMoving) {
+    while (!joined.signal.aborted) {
       const writes = keys.map((key) => ({ key, value: '' }));
       const { participants, version } = await internals(client).detailed.setr(writes);
       logs.add(participants);
@@ -121,7 +121,7 @@ test('keys with one hash tag commit in one log, and keep their cursors and watch
     return versions;
   });
   await cluster.addServer();
-  await cluster.settled(5).finally(() => (isMoving = false));
+  await cluster.settled(5).finally(() => joined.abort());
   let moved = 0;
   for (const [at, { prefix, keys, cursor, watch, replicas }] of tags.entries()) {
     const [versions, seen] = [await written[at]!, [] as number[]];

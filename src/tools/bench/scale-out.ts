@@ -137,8 +137,8 @@ class LimitedCluster {
   /** Fills and warms up without the limit, under which compiling would take minutes. */
   async prepare(rows: readonly Row[], seconds: number): Promise<void> {
     const { system, cells, records } = this;
-    if (rows.some(({ mix }) => mix !== TAGGED)) await system.fill(WRITE, records);
-    if (rows.some(({ mix }) => mix === TAGGED)) await system.fill(TAGGED, records);
+    const withKeys = new Set(rows.map(({ mix }) => (mix === TAGGED ? mix : WRITE)));
+    for (const mix of withKeys) await system.fill(mix, records);
     for (const callers of WARM_UP_CALLERS) {
       for (const { mix, warmUp } of rows) {
         await this.unmeasured(mix, callers, (warmUp * seconds) / WARM_UP_CALLERS.length);

@@ -13,11 +13,9 @@ import type { World } from '../world.js';
 import { some } from './workload.js';
 
 const NODE = CLIENTS + 260;
-/** Ends of keys. The first five have the tag `own`; the others only look alike. */
-const KEYS = [
-  ...['{own}', '{own}a', '{own}b', '{own}c', '{own}{x}'],
-  ...['{own', '{own2}a', '{x}{own}', '{}{own}a', '{}{own}b', '{}{own}c'],
-];
+/** Ends of keys with the tag `own`, and with them those that only look alike. */
+const TAGGED = ['{own}', '{own}a', '{own}b', '{own}c', '{own}{x}'];
+const KEYS = [...TAGGED, '{own', '{own2}a', '{x}{own}', '{}{own}a', '{}{own}b', '{}{own}c'];
 /** Ends of prefixes. Those that begin with `{own}` have a whole tag. */
 const PREFIXES = ['{own}', '{own}', '{own}{', '{own', '{', '{}{own}', ''];
 
@@ -90,7 +88,7 @@ export class TagOwner {
 
   private async write(): Promise<void> {
     const { random, head } = this;
-    const ends = some(random, random.chance(0.5) ? KEYS.slice(0, 5) : KEYS, 4);
+    const ends = some(random, random.chance(0.5) ? TAGGED : KEYS, 4);
     const value = `tag:${this.writes}`;
     const writes = ends.map((end) => ({ key: head + end, value: toBytes(value) }));
     await this.store.setr(writes, this.options);
