@@ -47,17 +47,15 @@ export class Watch {
     }
   }
 
-  /**
-   * Checks that an acknowledged write is on the required number of replicas, and that keys with one
-   * hash tag have needed only one log.
-   */
-  answered({ self, view }: StorageServer, operation: Operation, result: Result): void {
-    const { kind, context, writes, reads } = operation;
-    if (result.participants > 1) {
-      const keys = writes?.map(({ key }) => key) ?? reads?.keys ?? [];
-      const what = `${result.participants} logs took part for the keys ${keys.join(' ')}`;
-      if (new Set(keys.map(hashedPart)).size === 1) this.report('tag', 'D3', what);
-    }
+  /** Checks that keys with one hash tag have needed only one log. */
+  answeredClient({ writes, reads }: Operation, { participants }: Result): void {
+    const keys = participants > 1 ? (writes?.map(({ key }) => key) ?? reads?.keys ?? []) : [];
+    if (new Set(keys.map(hashedPart)).size !== 1) return;
+    this.report('tag', 'D3', `${participants} logs took part for the keys ${keys.join(' ')}`);
+  }
+
+  /** Checks that an acknowledged write is on the required number of replicas. */
+  answered({ self, view }: StorageServer, { kind, context }: Operation, result: Result): void {
     // Each log of a distributed commit has its own replicas.
     if (isRead(kind) || result.participants > 1) return;
     if (context !== null || result.code !== Code.Ok || result.server !== self) return;

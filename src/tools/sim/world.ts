@@ -435,6 +435,8 @@ export class World implements ServerWorld, LeaderWorld {
     const arriving = users?.sentBy(from, operation) ?? operation;
     process?.submit(arriving, (result) => {
       if (this.isCounted(from, operation)) countAnswer(this.coverage, operation, result);
+      // A hostile client reuses request numbers, and so gets the results of other transactions.
+      if (from >= CLIENTS && from !== HOSTILE_NODE) this.watch.answeredClient(operation, result);
       const seen = users?.seenBy(from, arriving, result) ?? result;
       this.onAnswer.get(from)?.(operation, seen);
       onAnswer(seen);

@@ -99,9 +99,9 @@ test('the engine and the simulated store return the same pages', async () => {
         if (action === 'reopen') engine = await engine.close().then(() => open(directory));
         for (const request of pages) {
           expect(plain(await engine.scan(request))).toEqual(plain(store.scan(request)));
-          const records = (await pagesOf(engine, { ...request, rows: 1 })).flat();
+          const paged = (await pagesOf(engine, { ...request, rows: 1 })).flat();
           const all = store.scan({ ...request, records: 1000 });
-          expect(plain({ records, more: false })).toEqual(plain(all));
+          expect(plain({ records: paged, more: false })).toEqual(plain(all));
         }
         for (const bucket of BUCKETS)
           expect({ ...engine.counts(bucket) }).toEqual(store.counts(bucket));
