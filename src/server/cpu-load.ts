@@ -9,7 +9,6 @@ import { cpuLimit } from './cpu-limit.js';
 
 /** Shares of the capacity: one core for the event loop, or the CPU limit of the process. */
 const HIGH = 0.9;
-const SATURATED = 0.7;
 const LOW = 0.05;
 /** A reason to change `isBusy` must hold in each interval for this time, ms. */
 const CHANGE_MS = 30_000;
@@ -43,8 +42,6 @@ const PROCESS: CpuMeters = {
 export class CpuLoad {
   /** True while the other members of its team should lead a part of its buckets. */
   isBusy = false;
-  /** True if the process had little CPU time left in the last interval. */
-  isSaturated = false;
   private sampledMs = -Infinity;
   /** When there was last no reason to change `isBusy`, and when the process was last not quiet. */
   private steadyMs = -Infinity;
@@ -81,7 +78,6 @@ export class CpuLoad {
     const [cores, active] = [(cpuMs - this.cpuMs) / passed, (activeMs - this.activeMs) / passed];
     [this.sampledMs, this.cpuMs, this.activeMs, this.gain] = [now, cpuMs, activeMs, 0];
     const share = Math.max(Math.min(cores, active), cores / this.limit);
-    this.isSaturated = share >= SATURATED;
     if (share > LOW && gain > 0) this.usedMs = now;
     const wantsChange = this.isBusy ? gain < 0 && share > LOW : gain > 0 && share >= HIGH;
     if (!wantsChange) this.steadyMs = now;

@@ -579,7 +579,6 @@ export class Driver implements Outbox {
       this.load.tick(now);
       this.machine.disk = this.storage.use;
       this.machine.isBusy = this.load.isBusy;
-      this.machine.isSaturated = this.load.isSaturated;
       this.machine.tick(now, this);
       const { housekeeping } = this.storage.store;
       housekeeping.isMoving = this.machine.integrity.scrub.isMoving;

@@ -58,9 +58,9 @@ test('neither waiting for a CPU nor work of other threads makes a process busy',
 
 test('a CPU limit is the capacity, also one that is set later', () => {
   const one = new Process();
-  expect([one.run(60, 0.24, 0.5), one.load.isSaturated]).toEqual([false, false]);
+  expect(one.run(60, 0.24, 0.5)).toBe(false);
   one.limit = 0.25;
-  expect([one.run(34, 0.24, 0.5), one.load.isSaturated]).toEqual([true, true]);
+  expect(one.run(34, 0.24, 0.5)).toBe(true);
 });
 
 test.each([

@@ -33,8 +33,6 @@ import { type LogRow, isUp, learnersOf, type Seal } from '../view/view.js';
 
 const MESSAGE_ENTRIES = 1024;
 const MESSAGE_BYTES = 1024 * 1024;
-/** From this number of entries on, a larger batch saves nearly nothing. */
-const FULL_BATCH = 256;
 const RESEND_CAP_MS = 2000;
 /** Most running time that the clock of the log loses when all replicas stop, ms. */
 const TIME_EVERY_MS = 5000;
@@ -71,8 +69,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** The entry whose commit is being timed, or 0, and when it was logged. */
   private timed: Sequence = 0;
   private timedMs = 0;
-  /** True if entries were sent since the last tick. */
-  private hasSent = false;
   /** Since when the set is about to fall below its floor, monotonic ms; null if it is not. */
   private shrinkingMs: number | null = null;
   /** The last empty entry that this primary has logged. */
@@ -332,20 +328,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return runs;
   }
 
-  /**
-   * True if `flush` may wait for the commit of the previous batch, so that the next one is larger
-   * (compare Nagle's algorithm, RFC 896). The next tick ends the wait.
-   */
-  get mayGather(): boolean {
-    const { state, persisted } = this;
-    if (!this.hasSent || !this.begun || this.isEnding) return false;
-    if (persisted <= state.commitPoint || state.last - persisted >= FULL_BATCH) return false;
-    for (const { mode, next } of this.followers.values()) {
-      if (mode === 'replicate' && next <= persisted) return false;
-    }
-    return true;
-  }
-
   /** Ends a batch: sends new entries to the followers and requests a report of durability. */
   flush(): void {
     this.fresh = this.persistAppended();
@@ -358,7 +340,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       this.timed = this.persisted;
       this.timedMs = this.host.now;
     }
-    this.hasSent ||= this.fresh.length > 0;
     this.fresh = [];
     fetchAhead(this.state, this.host);
     this.confirmDurable();
@@ -482,7 +463,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** `sendCommit`: the commit point, which usually travels with entries, may be sent alone. */
   tick(sendCommit: boolean): void {
     const { now } = this.host;
-    this.hasSent = false;
     for (const follower of this.followers.values()) {
       this.resend(follower, now);
       if (sendCommit) this.sendCommit(follower);

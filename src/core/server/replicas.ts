@@ -657,13 +657,10 @@ export class Replicas {
   }
 
   /** End of a batch of inputs. */
-  flush(isSaturated: boolean): void {
+  flush(): void {
     if (this.backlog > MOST_LATER) this.applyCommitted();
     if (this.learning.size > 0) this.applyBacklog();
-    // Several logs divide the writes into small batches. While one waits, the others use the CPU.
-    const gathers = isSaturated && this.byLog.size > 1;
     for (const primary of this.dirty) {
-      if (gathers && primary.mayGather) continue;
       // A flush may begin a role that logs waiting writes, and so marks the primary again.
       this.dirty.delete(primary);
       if (this.primaries.has(primary)) primary.flush();

@@ -74,8 +74,6 @@ export class StorageServer implements Environment {
   outbox!: Outbox;
   readonly diskSpace: FullDisks = new FullDisks(this);
   readonly fetches: Fetches = new Fetches(this);
-  /** Set it to true while this process has little CPU time left. */
-  isSaturated = false;
   /** Set it to true while the other servers of its team should lead a part of its buckets. */
   isBusy = false;
   /** Set it to the load clock: the time in which this process has used a CPU or waited for one. */
@@ -291,7 +289,7 @@ export class StorageServer implements Environment {
       this.commits.flush();
       this.leave();
     }
-    this.replicas.flush(this.isSaturated);
+    this.replicas.flush();
     this.pace.flush();
     this.integrity.guarded(() => this.causal.flush());
     if (this.requests.slices.resume()) outbox.flushIn(0);

@@ -9,10 +9,7 @@ export function changeLoads(world: World, random: Prng): void {
   const { clock, settings } = world;
   const change = (): void => {
     const isOver = clock.now >= settings.chaosMs;
-    for (const { machine } of world.running) {
-      machine.isBusy = !isOver && random.chance(0.3);
-      machine.isSaturated = machine.isBusy || random.chance(0.5);
-    }
+    for (const { machine } of world.running) machine.isBusy = !isOver && random.chance(0.3);
     if (!isOver) clock.after(random.between(200, 4_000), change);
   };
   clock.after(random.between(200, 4_000), change);
