@@ -86,7 +86,8 @@ export class Digest {
           await pace.rest();
         }
         // Rows of other buckets may follow for gigabytes.
-        const passed = merge.lacksValue || merge.passed < reached() ? reached() : merge.passed;
+        const upTo = merge.lacksValue ? undefined : merge.endAfter([])?.passed;
+        const passed = upTo === undefined || upTo < reached() ? reached() : `${upTo}\0`;
         if (passed > start && isOver()) return earlierEnd(passed, end);
         if (pace.isOver) await pace.rest();
       } while (await merge.read(Infinity));
