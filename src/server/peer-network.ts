@@ -9,7 +9,7 @@ import { ExchangeClient } from '../transport/streams/exchange-client.js';
 import type { Network } from './driver.js';
 import { getOrAdd } from '../core/common/get-or-add.js';
 
-/** Interval at which streams that have forwarded nothing in the last one are closed, ms. */
+/** Interval at which links and streams that have sent nothing in the last one are closed, ms. */
 const UNUSED_MS = 30_000;
 
 /** Most streams of one user to one server, besides those for leases and watches. */
@@ -37,6 +37,8 @@ interface Forwarder {
 /** Links to the other servers of the view, by ordinal. A new address gets a new link. */
 export class PeerNetwork implements Network {
   private readonly links = new Map<Ordinal, PeerLink>();
+  /** Servers that were sent a message since the last search for unused links. */
+  private readonly used = new Set<Ordinal>();
   /** By user and lane, because operations that fill a stream delay all others on it (R2). */
   private readonly forwarders = new Map<string, Map<Ordinal, Forwarder>>();
   private readonly routes = new WeakMap<object, Map<Ordinal, Route>>();
@@ -59,6 +61,7 @@ export class PeerNetwork implements Network {
       link = new PeerLink(address, this.sender, to, this.credentials);
       this.links.set(to, link);
     }
+    this.used.add(to);
     link.send(message);
   }
 
@@ -167,6 +170,12 @@ export class PeerNetwork implements Network {
   }
 
   private closeUnused(): void {
+    for (const [to, link] of this.links) {
+      if (this.used.has(to)) continue;
+      this.links.delete(to);
+      link.close();
+    }
+    this.used.clear();
     for (const [user, own] of this.forwarders) {
       for (const [to, forwarder] of own) {
         if (!forwarder.isUsed && forwarder.frames.isIdle) {

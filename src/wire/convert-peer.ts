@@ -159,7 +159,8 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
       return { since, buckets: [...buckets], damaged: [...damaged] };
     },
   },
-  sizeReport: { ...plain('sizeReport'), toWire: ({ sizes }) => ({ sizes: [...sizes] }) },
+  sizeReport: { ...plain('sizeReport'), toWire: (one) => ({ ...one, sizes: [...one.sizes] }) },
+  sizeAck: plain('sizeAck'),
   voteRequest: {
     toWire: (message) => ({
       ...message,

@@ -376,6 +376,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     isConfirmed: flag,
     starts,
     used: whole,
+    received: whole,
     key: fc.tuple(small, small),
   }),
   causalBehind: of('causalBehind', { bucket: small }),
@@ -452,7 +453,11 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
   pulseAnswer: of('pulseAnswer', { sentMs, loadMs: sentMs }),
   sizeReport: of('sizeReport', {
     sizes: some(fc.record({ log, namespace: few, records: small, bytes: small })),
+    epoch,
+    sentMs,
+    isFirst: flag,
   }),
+  sizeAck: of('sizeAck', { sentMs }),
   learnProbe: of('learnProbe', role),
   learnState: of('learnState', {
     ...role,

@@ -23,7 +23,7 @@ import { PeerStarts } from './peer-starts.js';
 import { Probes } from './probes.js';
 import type { HashKey } from '../common/keyed-hash.js';
 import type { Shares } from '../common/shares.js';
-import { CausalGossip, holdersOf, mayBeFormer } from './gossip.js';
+import { CausalGossip, holdersOf, mayBeFormer, type Progress } from './gossip.js';
 import { Intake } from './intake.js';
 import { Tombstones } from './tombstones.js';
 import { LearnerAdmission } from './learner-admission.js';
@@ -102,8 +102,8 @@ export class CausalServer {
   readonly repair: CausalRepair;
   private readonly operations: CausalOperations;
   private readonly writes: CausalWrites;
-  /** The servers from which this process has received a mark. */
-  private readonly marked = new Set<Ordinal>();
+  /** Highest `upTo` in the marks that the running process of each server has sent. */
+  private readonly marked = new Map<Ordinal, number>();
   private readonly clock: CausalClock;
   private readonly reads: CausalReads;
   private readonly tombstones: Tombstones;
@@ -176,7 +176,7 @@ export class CausalServer {
       markable: () => this.writes[this.confirmation.expectsLostWrites ? 'recovered' : 'durable'],
       isConfirmed: (bucket) => this.confirmation.isConfirmed(bucket),
       startsTo: (server) => this.starts.to(server),
-      markFor: (server, upTo, underWay) => this.markFor(server, upTo, underWay),
+      markFor: (server, progress) => this.markFor(server, progress),
     });
     this.learners = new LearnerAdmission(host, this.gossip, this.probes);
     this.sync = new RecordComparison(host, this.starts, this.probes, this.intake, {
@@ -239,6 +239,11 @@ export class CausalServer {
     if (!isDraining(view.members.get(self)) || !hasCausal(view)) return [];
     const left = Array.from(this.buckets.values()).filter(({ id }) => this.gossip.isLeaving(id));
     return Array.from(new Set(left.flatMap((bucket) => this.gossip.awaited(bucket))));
+  }
+
+  /** See `CausalGossip.receivers`. */
+  get receivers(): Ordinal[] {
+    return this.gossip.receivers;
   }
 
   /** No write of this server has a higher number. */
@@ -320,18 +325,19 @@ export class CausalServer {
   }
 
   private onMark(from: Ordinal, mark: CausalMark): void {
-    this.marked.add(from);
+    this.marked.set(from, Math.max(mark.upTo, this.marked.get(from) ?? 0));
     if (mark.asks) this.gossip.markSoon(from);
     this.proofs.onKey(from, mark.key);
     this.proofs.onNumber(from, mark.upTo);
     this.proofs.onNumber(this.host.self, mark.used);
     // What an earlier process acknowledged may not be on this disk.
-    if (mark.starts.receiver === this.starts.own) this.reads.onMark(from, mark);
+    if (mark.starts.receiver !== this.starts.own) return;
+    this.gossip.onMarkReceived(from, mark.received);
+    this.reads.onMark(from, mark);
   }
 
-  private markFor(to: Ordinal, upTo: number, underWay: ReadonlyMap<BucketId, number>): CausalMark {
+  private markFor(to: Ordinal, { upTo, underWay, asks }: Progress): CausalMark {
     const { view } = this.host;
-    const asks = !this.marked.has(to);
     const { isComplete } = this.confirmation;
     const [starts, used] = [this.starts.to(to), this.proofs.usedBy(to)];
     return {
@@ -339,7 +345,8 @@ export class CausalServer {
       epoch: view.epoch,
       upTo,
       underWay,
-      asks,
+      asks: asks || !this.marked.has(to),
+      received: this.marked.get(to) ?? 0,
       isConfirmed: isComplete,
       starts,
       used,
@@ -348,6 +355,7 @@ export class CausalServer {
   }
 
   private onStarted(server: Ordinal): void {
+    this.marked.delete(server);
     this.gossip.onStarted(server);
     this.sync.stopWith(server);
     for (const id of this.buckets.keys()) this.antiEntropy.suspect(id);

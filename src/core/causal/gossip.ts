@@ -2,6 +2,7 @@ import { hasAll, mayAbsorb } from '../view/absorption.js';
 import type { CausalBucket } from './bucket.js';
 import type { CausalAck, CausalMark, Starts } from '../protocol/causal-messages.js';
 import { hasCausal } from '../view/namespace.js';
+import { neighboursOf } from '../view/neighbours.js';
 import type { Environment, HostWith } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Probes } from './probes.js';
@@ -75,8 +76,11 @@ interface Callbacks {
   /** Requests the vector of a holder. */
   ask(bucket: CausalBucket, holder: Ordinal): void;
   startsTo(server: Ordinal): Starts;
-  markFor(server: Ordinal, upTo: number, underWay: ReadonlyMap<BucketId, number>): CausalMark;
+  markFor(server: Ordinal, progress: Progress): CausalMark;
 }
+
+/** The part of a mark that gossip decides. */
+export type Progress = Pick<CausalMark, 'upTo' | 'underWay' | 'asks'>;
 
 type Viewer = Pick<Environment, 'view' | 'self'>;
 
@@ -131,6 +135,8 @@ export class CausalGossip {
   private backMs = -Infinity;
   /** Last mark sent to each server. */
   private readonly marked = new Map<Ordinal, { epoch: number; upTo: number; atMs: number }>();
+  /** Last `CausalMark.received` from the running process of each server. */
+  private readonly received = new Map<Ordinal, number>();
 
   constructor(
     private readonly host: HostWith<'peers'>,
@@ -147,6 +153,7 @@ export class CausalGossip {
       this.touch(id);
     }
     this.links.get(server)?.batch.clear();
+    this.received.delete(server);
     this.markSoon(server);
   }
 
@@ -158,7 +165,7 @@ export class CausalGossip {
   }
 
   forgetServers(): void {
-    dropForgotten(this.host.view, this.marked);
+    dropForgotten(this.host.view, this.marked, this.received);
   }
 
   /** Call when new writes are durable, the holders have changed, or the process began. */
@@ -175,12 +182,19 @@ export class CausalGossip {
     return this.others(bucket.id).filter((one) => !this.isDone(bucket, this.peer(bucket.id, one)));
   }
 
+  /** Servers that may lack own writes. They may hold buckets that this server has left. */
+  get receivers(): Ordinal[] {
+    return Array.from(this.links).flatMap(([server, { open }]) => (open.size > 0 ? [server] : []));
+  }
+
   /** True when all servers that are up have our durable writes, and were sent a mark for them. */
   get isSpread(): boolean {
-    const { view } = this.host;
+    const { view, self } = this.host;
     const upTo = this.callbacks.markable();
+    const neighbours = neighboursOf(view, self);
     for (const [server, mark] of this.marked) {
-      if (isUp(view, server) && (mark.upTo !== upTo || mark.epoch !== view.epoch)) return false;
+      const isOld = mark.upTo !== upTo || (mark.epoch !== view.epoch && neighbours.has(server));
+      if (isOld && isUp(view, server)) return false;
     }
     return Array.from(this.links).every(([server, { open }]) => {
       const has = (id: BucketId): boolean => {
@@ -466,19 +480,31 @@ export class CausalGossip {
     this.marked.delete(server);
   }
 
-  /** Sends a mark. One number covers all buckets, except those with writes still under way. */
+  onMarkReceived(server: Ordinal, upTo: number): void {
+    this.received.set(server, upTo);
+  }
+
+  /**
+   * Sends a mark. One number covers all buckets, except those with writes still under way. A server
+   * without a common bucket needs it only to verify contexts (`ContextProofs`), so it gets each
+   * number until it has acknowledged that, and nothing while this server is idle.
+   */
   mark(server: Ordinal): void {
     const { host } = this;
     if (server === host.self) return;
     const { epoch } = host.view;
     const upTo = this.callbacks.markable();
     const told = this.marked.get(server);
-    if (told?.epoch === epoch && host.now - told.atMs < MARK_AGAIN_MS) {
+    const isDistant = !neighboursOf(host.view, host.self).has(server);
+    const isRepeated = told?.upTo === upTo;
+    if (isDistant && isRepeated && (this.received.get(server) ?? -1) >= upTo) return;
+    if (told && (isDistant || told.epoch === epoch) && host.now - told.atMs < MARK_AGAIN_MS) {
       // A mark would not count before the buckets that wait for a batch have arrived.
-      if (told.upTo === upTo || (this.links.get(server)?.fresh.size ?? 0) > 0) return;
+      if (isRepeated || (this.links.get(server)?.fresh.size ?? 0) > 0) return;
     }
     this.marked.set(server, { epoch, upTo, atMs: host.now });
-    host.peers.send(server, this.callbacks.markFor(server, upTo, this.underWay(server, upTo)));
+    const progress = { upTo, underWay: this.underWay(server, upTo), asks: isDistant && isRepeated };
+    host.peers.send(server, this.callbacks.markFor(server, progress));
   }
 
   /**

@@ -21,6 +21,13 @@ export class FullDisks {
     else this.short.delete(server);
   }
 
+  /** Forgets the other servers, because no answer of theirs would report free space again. */
+  keepOnly(isKept: (server: Ordinal) => boolean): void {
+    for (const server of [...this.full.keys(), ...this.short]) {
+      if (!isKept(server)) this.note(server, false);
+    }
+  }
+
   /** True if the disk is full or close to that, so that it should keep nothing it can spare. */
   isShort(server: Ordinal): boolean {
     return this.short.has(server);

@@ -55,8 +55,10 @@ export interface CausalMark {
   readonly epoch: Epoch;
   readonly upTo: number;
   readonly underWay: ReadonlyMap<BucketId, number>;
-  /** The sender has no mark of the receiver, and requests one. */
+  /** Requests a mark, because the sender has none of the receiver, or waits for `received`. */
   readonly asks: boolean;
+  /** Highest `upTo` in the marks of the process `starts.receiver` that have arrived. */
+  readonly received: number;
   /** False if some writes of the sender may be provisional: see `Confirmation`. */
   readonly isConfirmed: boolean;
   readonly starts: Starts;

@@ -460,6 +460,17 @@ export interface LogSize {
 export interface SizeReport {
   readonly type: 'sizeReport';
   readonly sizes: readonly LogSize[];
+  /** Epoch of the sender if the report has all its sizes and requests a `SizeAck`; otherwise 0. */
+  readonly epoch: Epoch;
+  readonly sentMs: number;
+  /** True until the receiver has acknowledged a report of this process, which needs its sizes. */
+  readonly isFirst: boolean;
+}
+
+/** Acknowledges the `SizeReport` with that time, so that its sender stops repeating it. */
+export interface SizeAck {
+  readonly type: 'sizeAck';
+  readonly sentMs: number;
 }
 
 export type PeerMessage =
@@ -490,6 +501,7 @@ export type PeerMessage =
   | ReleaseRequest
   | Release
   | SizeReport
+  | SizeAck
   | CausalMessage
   | ViewUpdate;
 

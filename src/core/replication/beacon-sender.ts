@@ -4,13 +4,16 @@ import type { LogHostWith } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Beacon, BeaconAnswer } from '../protocol/messages.js';
 import { otherSecondaries } from '../view/ok-to-stop.js';
-import { MemberState, remainingMembers } from '../view/view.js';
+import { neighboursOf, rowsWith } from '../view/neighbours.js';
+import { hasLeft, MemberState, remainingMembers } from '../view/view.js';
 import type { Primary } from './primary.js';
 
 /** Number of beacons in the time of one lease. */
 const A_LEASE = 3;
 /** Most probes to one server in the time of one lease. */
 const PROBES_A_LEASE = 2;
+/** Most servers without a common bucket that a restarted server asks for a newer view. */
+const WITNESSES = 8;
 
 /** Sends the beacons that renew the leases of this server's primaries; see `primary-lease.ts`. */
 export class BeaconSender {
@@ -19,7 +22,7 @@ export class BeaconSender {
   private sentMs = -Infinity;
   private probedMs = -Infinity;
 
-  constructor(private readonly host: LogHostWith<'lease' | 'throttle'>) {}
+  constructor(private readonly host: LogHostWith<'lease' | 'throttle' | 'causal'>) {}
 
   /** Sends the beacons with the next tick, due or not. */
   hasten(): void {
@@ -43,7 +46,7 @@ export class BeaconSender {
   }
 
   send(primaries: ReadonlySet<Primary>): void {
-    const { now, view, lease, outbox, self } = this.host;
+    const { now, view, lease, outbox, self, causal, diskSpace } = this.host;
     this.sentMs = now;
     lease.sent(now);
     const peers = new Set<Ordinal>(this.receivers);
@@ -52,12 +55,16 @@ export class BeaconSender {
       for (const ordinal of primary.followers.keys()) this.receivers.add(ordinal);
     }
     for (const ordinal of this.receivers) peers.add(ordinal);
+    const neighbours = neighboursOf(view, self);
+    const isStarting = awaitsView(this.host);
     // Every replica accepts causal writes, so it must know whether the other replicas have space.
-    // After a start, any server may have a newer view, which it sends in return.
-    if (hasCausal(view) || awaitsView(this.host)) {
-      for (const { ordinal } of remainingMembers(view)) peers.add(ordinal);
+    // After a start, they may have a newer view, which they send in return.
+    for (const other of hasCausal(view) || isStarting ? [...neighbours, ...causal.receivers] : []) {
+      if (!hasLeft(view.members.get(other))) peers.add(other);
     }
-    peers.add(this.neighbourOf(self));
+    if (isStarting) for (const other of this.witnesses(neighbours)) peers.add(other);
+    peers.add(this.nextInRing(self));
+    diskSpace.keepOnly((server) => server === self || peers.has(server) || neighbours.has(server));
     peers.delete(self);
     const { isLate } = this.host.throttle.commits;
     const beacon: Beacon = {
@@ -76,17 +83,30 @@ export class BeaconSender {
     }
   }
 
+  /**
+   * Returns servers from all over the cluster, because the neighbours of a restarted server may all
+   * have outdated disks, too (D2).
+   */
+  private witnesses(neighbours: ReadonlySet<Ordinal>): Ordinal[] {
+    const { view, self } = this.host;
+    const others = remainingMembers(view)
+      .map(({ ordinal }) => ordinal)
+      .filter((other) => other !== self && !neighbours.has(other));
+    const step = Math.ceil(others.length / WITNESSES);
+    return others.filter((_, index) => (index + self) % step === 0);
+  }
+
   /** True if the answers to the beacons of `other` test the link to it already. */
   private getsBeaconsOf(other: Ordinal): boolean {
     const { view, self } = this.host;
-    for (const { replicas } of view.logs.values()) {
+    for (const { replicas } of rowsWith(view, self)) {
       if (replicas[0] === other && replicas.includes(self)) return true;
     }
-    return this.neighbourOf(other) === self;
+    return this.nextInRing(other) === self;
   }
 
   /** The next server that is up, in a ring. Views spread along it to servers of other logs (V3). */
-  private neighbourOf(server: Ordinal): Ordinal {
+  private nextInRing(server: Ordinal): Ordinal {
     let [first, next] = [server, Infinity];
     for (const { ordinal, state } of this.host.view.members.values()) {
       if (state !== MemberState.Up) continue;

@@ -34,6 +34,7 @@ interface LogParts extends ServerParts {
   readonly pace: { onSent(): void };
   /** See `CausalServer`. */
   readonly causal: {
+    readonly receivers: readonly Ordinal[];
     isWhole(bucket: BucketId): boolean;
     isReady(bucket: BucketId, learner: Ordinal): boolean;
   };

@@ -6,15 +6,15 @@ import { OperationKind } from '../common/operation-kinds.js';
 import { type OrderedRequest, putsOf } from '../common/ordered.js';
 import { sizeText } from '../common/size-text.js';
 import type { Entry } from '../protocol/entry.js';
-import type { LogSize, SizeReport } from '../protocol/messages.js';
+import type { LogSize, SizeAck, SizeReport } from '../protocol/messages.js';
 import { logsOf, MOST_SIZES, ReportedSizes, sizeIn } from '../protocol/namespace-sizes.js';
 import type { HostWith } from '../protocol/server-context.js';
 import { NO_LOG } from '../view/log-layout.js';
 import { liveNamespaces, Mode, type Namespace, namespaceOf } from '../view/namespace.js';
-import { type LogRow, MemberState } from '../view/view.js';
+import { dropForgotten, isUp, type LogRow } from '../view/view.js';
 import { type Obstacle, PROCEED, refuse, wait } from '../protocol/verdict.js';
 
-/** Interval at which a primary reports all sizes, changed or not, ms. */
+/** Interval at which a server reports all its sizes, until they are acknowledged, ms. */
 const REPORT_MS = 500;
 /** Least time between two reports, for each receiver, ms. */
 const PAUSE_MS = 0.1;
@@ -77,6 +77,12 @@ export class Quotas {
   /** Times of the last report of all sizes, and of any, monotonic ms. */
   private allReportedMs = -Infinity;
   private reportedMs = -Infinity;
+  /** The last report of all sizes, as a text; null if a view or another report came after it. */
+  private reported: string | null = null;
+  /** Servers that may lack that report, and the time from which an acknowledgement counts. */
+  private readonly awaited = new Map<Ordinal, number>();
+  /** Servers that have acknowledged a report of this process. */
+  private readonly greeted = new Set<Ordinal>();
 
   constructor(private readonly host: HostWith<'parking'>) {}
 
@@ -99,7 +105,9 @@ export class Quotas {
       this.all.set(number, quota);
     }
     for (const number of before.keys()) if (!this.all.has(number)) this.sizes.forget(number);
-    this.reportAll();
+    dropForgotten(view, this.greeted);
+    this.reported = null;
+    if (this.all.size > 0) this.reportAll();
   }
 
   /** Returns the size of a namespace in the whole cluster, in bytes; null if it has no quota. */
@@ -167,13 +175,24 @@ export class Quotas {
     if (quota !== undefined) this.touch(quota);
   }
 
-  onReport(from: Ordinal, { sizes }: SizeReport): void {
+  onReport(from: Ordinal, { sizes, epoch, sentMs, isFirst }: SizeReport): void {
+    const { view, now, outbox } = this.host;
+    if (isFirst && isUp(view, from) && !this.awaited.has(from)) this.awaited.set(from, now);
+    // In another view, a size may be ignored, because its sender is not the primary.
+    if (epoch > 0 && epoch === view.epoch) outbox.send(from, { type: 'sizeAck', sentMs });
     // The view with the quota may come after the report, so all sizes are kept.
-    this.sizes.onReport(from, sizes, this.host.view);
+    this.sizes.onReport(from, sizes, view);
     for (const { namespace } of sizes) {
       const quota = this.all.get(namespace);
       if (quota !== undefined) quota.isStale = true;
     }
+  }
+
+  onAck(from: Ordinal, { sentMs }: SizeAck): void {
+    // A later time is that of a former process.
+    if (sentMs < (this.awaited.get(from) ?? Infinity) || sentMs > this.host.now) return;
+    this.awaited.delete(from);
+    this.greeted.add(from);
   }
 
   /** Notices what no request changes: expiry, compaction, gossip, and lost reports. */
@@ -199,7 +218,10 @@ export class Quotas {
       return change > 0 && (wasFull || bytes >= maxBytes);
     });
     this.written.clear();
-    this.report(changed);
+    const sizes = this.sizesOf(changed);
+    if (sizes.length === 0) return;
+    this.reported = null;
+    for (const server of this.others()) this.send(server, sizes, false);
   }
 
   private touch(quota: Quota): void {
@@ -252,14 +274,32 @@ export class Quotas {
     return quota;
   }
 
+  /** Repeats unchanged sizes only until they are acknowledged, so an idle server sends none. */
   private reportAll(): void {
-    this.allReportedMs = this.host.now;
+    const { now } = this.host;
+    this.allReportedMs = now;
     for (const quota of this.all.values()) quota.isStale = true;
-    this.report(this.all.values());
+    const sizes = this.sizesOf(this.all.values());
+    const text = JSON.stringify(sizes);
+    const isRepeated = text === this.reported;
+    this.reported = text;
+    if (!isRepeated) {
+      this.awaited.clear();
+      for (const server of this.others()) this.awaited.set(server, now);
+    }
+    // The acknowledgement of one message would not prove that the others have arrived.
+    const asks = isRepeated && sizes.length <= MOST_SIZES;
+    for (const server of this.awaited.keys()) this.send(server, sizes, asks);
   }
 
-  private report(quotas: Iterable<Quota>): void {
-    const { view, self, outbox, now } = this.host;
+  private others(): Ordinal[] {
+    const { view, self } = this.host;
+    return Array.from(view.members.keys()).filter((one) => one !== self && isUp(view, one));
+  }
+
+  /** Returns the sizes of the logs that this server leads, and notes them as reported. */
+  private sizesOf(quotas: Iterable<Quota>): LogSize[] {
+    const { self } = this.host;
     const sizes: LogSize[] = [];
     for (const quota of quotas) {
       const { namespace, own, ownBytes, bytes, maxBytes } = this.measured(quota);
@@ -270,12 +310,15 @@ export class Quotas {
         sizes.push({ log, namespace: namespace.number, ...sizeIn(this.host, namespace, buckets) });
       }
     }
-    for (let first = 0; first < sizes.length; first += MOST_SIZES) {
-      this.reportedMs = now;
-      const report = { type: 'sizeReport', sizes: sizes.slice(first, first + MOST_SIZES) } as const;
-      for (const { ordinal, state } of view.members.values()) {
-        if (ordinal !== self && state === MemberState.Up) outbox.send(ordinal, report);
-      }
+    return sizes;
+  }
+
+  private send(to: Ordinal, all: readonly LogSize[], asks: boolean): void {
+    const { view, outbox, now } = this.host;
+    const head = { epoch: asks ? view.epoch : 0, sentMs: now, isFirst: !this.greeted.has(to) };
+    this.reportedMs = now;
+    for (let first = 0; first === 0 || first < all.length; first += MOST_SIZES) {
+      outbox.send(to, { type: 'sizeReport', sizes: all.slice(first, first + MOST_SIZES), ...head });
     }
   }
 }

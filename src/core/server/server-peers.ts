@@ -25,7 +25,7 @@ export class ServerPeers implements Peers {
   private readonly behind = new Map<Ordinal, { epoch: Epoch; sinceMs: number }>();
 
   constructor(
-    private readonly host: LogHostWith<'lease' | 'throttle'>,
+    private readonly host: LogHostWith<'lease' | 'throttle' | 'causal'>,
     public newestView: View,
     private readonly parts: {
       readonly replicas: Replicas;

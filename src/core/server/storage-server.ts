@@ -504,6 +504,9 @@ export class StorageServer implements Environment {
       case 'sizeReport':
         this.quotas.onReport(from, message);
         break;
+      case 'sizeAck':
+        this.quotas.onAck(from, message);
+        break;
       case 'viewUpdate':
         this.peers.onView(from, message);
         break;

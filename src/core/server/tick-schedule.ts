@@ -73,6 +73,7 @@ export class TickSchedule {
 function isRoutine(message: PeerMessage | SelfMessage): boolean {
   const { type } = message;
   if (type === 'causalMark') return !message.asks;
-  if (type === 'pulse' || type === 'pulseAnswer' || type === 'sizeReport') return true;
+  if (type === 'sizeReport' || type === 'sizeAck') return true;
+  if (type === 'pulse' || type === 'pulseAnswer') return true;
   return type === 'beacon' || type === 'beaconAnswer' || type === 'beat';
 }

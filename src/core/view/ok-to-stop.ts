@@ -1,4 +1,5 @@
 import type { Ordinal } from '../common/ids.js';
+import { rowsWith } from './neighbours.js';
 import { isUp, type LogRow, MemberState, type View } from './view.js';
 
 /** Returns the servers that are up, except those whose address a newer one has taken. */
@@ -29,9 +30,9 @@ export function isOkToStop(
 /** Returns the servers that are up, and follow the primary of some log together with `server`. */
 export function otherSecondaries(view: View, server: Ordinal): Ordinal[] {
   const others = new Set<Ordinal>();
-  for (const { replicas, target } of view.logs.values()) {
+  for (const { replicas, target } of rowsWith(view, server)) {
     const [primary] = replicas;
-    if (primary === server || !(replicas.includes(server) || target.includes(server))) continue;
+    if (primary === server) continue;
     for (const other of [...replicas, ...target]) if (other !== primary) others.add(other);
   }
   return Array.from(others).filter((other) => other !== server && isUp(view, other));

@@ -1,11 +1,14 @@
 import { describe, expect, test } from '@jest/globals';
 
+import { bucketOf } from '../../../src/core/view/key-location.js';
+import { keyIn } from '../../../src/core/view/namespace.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { keyedHash } from '../../../src/core/common/keyed-hash.js';
 import { stamped } from '../../../src/core/common/operation.js';
 import { type Context, STEPS } from '../../../src/core/common/session-context.js';
 import { including } from '../../../src/core/common/version-vector.js';
-import { Carts, Session } from './carts.js';
+import { rowOf, viewOf, withBuckets } from '../views.js';
+import { Carts, Session, viewOfCarts } from './carts.js';
 
 const FORGERIES: Record<string, (real: Context) => Partial<Context>> = {
   'a huge number': ({ seen }) => ({ seen: including(seen, 2, 2 ** 50) }),
@@ -70,6 +73,59 @@ test('a signed context is accepted although a wrong wall clock has put it two da
   cluster.lost = ({ from, to, message }) => from !== to && message.type !== 'causalMark';
   carts.heal();
   expect(anna.set(1, 'effect', 'B')?.code).toBe(Code.Ok);
+});
+
+describe('servers without a common bucket', () => {
+  const rows = [rowOf(1, [1, 2]), withBuckets(rowOf(1, [3, 4]), [1])];
+  const view = { ...viewOf(1, rows, [1, 2, 3, 4]), namespaces: viewOfCarts(1, [1]).namespaces };
+  const keyOf = (bucket: number): string =>
+    [...'abcdefgh'].find((key) => bucketOf(keyIn(1, key), view) === bucket)!;
+  const isBetween = ({ from, to }: { from: number; to: number }) => from <= 2 !== to <= 2;
+
+  /** Returns a session that has written on server 1, and whose context has no signature. */
+  function unsigned(carts: Carts): Session {
+    const anna = new Session(carts, 'anna');
+    expect(anna.set(1, keyOf(0), 'cause')?.code).toBe(Code.Ok);
+    const { proof: _, ...context } = anna.context;
+    anna.context = context;
+    return anna;
+  }
+
+  test('repeat a lost mark until it is acknowledged, and then exchange none', () => {
+    const carts = new Carts([1, 2, 3, 4], [], view);
+    const { cluster } = carts;
+    cluster.pass(2000);
+    let [isLost, marks] = [true, 0];
+    cluster.lost = (packet) => {
+      return isBetween(packet) && packet.message.type === 'causalMark' && ++marks > 0 && isLost;
+    };
+    const anna = unsigned(carts);
+    cluster.pass(2000);
+    expect(anna.set(3, keyOf(1), 'effect')?.code).toBe(Code.Unavailable);
+    isLost = false;
+    cluster.pass(1000);
+    expect(anna.set(3, keyOf(1), 'effect')?.code).toBe(Code.Ok);
+    cluster.pass(2000);
+    marks = 0;
+    cluster.pass(3000);
+    expect(marks).toBe(0);
+  });
+
+  test('exchange their numbers and keys again after a restart (D5)', () => {
+    const carts = new Carts([1, 2, 3, 4], [], view);
+    const { cluster } = carts;
+    const anna = unsigned(carts);
+    cluster.pass(3000);
+    cluster.lost = isBetween;
+    cluster.restart(3, 2);
+    cluster.pass(1000);
+    cluster.lost = () => false;
+    cluster.pass(3000);
+    cluster.lost = isBetween;
+    expect(anna.set(3, keyOf(1), 'by evidence')?.code).toBe(Code.Ok);
+    expect(anna.set(1, keyOf(0), 'by the new key')?.code).toBe(Code.Ok);
+    expect(anna.set(3, keyOf(1), 'by the former key')?.code).toBe(Code.Ok);
+  });
 });
 
 test('a client cannot pull the clock of writes ahead, at once or in steps', () => {

@@ -157,6 +157,29 @@ describe('over two logs', () => {
     expect(codesOf(cluster, [cluster.set('a', 'v')])).toEqual(new Set([Code.QuotaExceeded]));
   });
 
+  test('a lost report is repeated until it is acknowledged, and then no more', () => {
+    const cluster = started(viewOfTwo());
+    cluster.pass(2000);
+    let [isLost, reports] = [true, 0];
+    cluster.lost = ({ message }) => message.type === 'sizeReport' && ++reports > 0 && isLost;
+    cluster.run(2, cluster.set('b', 'v'.repeat(QUOTA)));
+    cluster.pass(3000);
+    isLost = false;
+    cluster.pass(2000);
+    expect(cluster.run(1, cluster.set('a', 'v'))?.code).toBe(Code.QuotaExceeded);
+    reports = 0;
+    cluster.pass(3000);
+    expect(reports).toBe(0);
+  });
+
+  test('a server that restarts in the same view gets the sizes again', () => {
+    const cluster = filledByB();
+    cluster.pass(3000);
+    cluster.restart(1, 2);
+    cluster.pass(4000);
+    expect(cluster.run(1, cluster.set('a', 'v'))?.code).toBe(Code.QuotaExceeded);
+  });
+
   test('the size of a log stays while its reports are lost', () => {
     const cluster = filledByB();
     cluster.lost = ({ message }) => message.type === 'sizeReport';
