@@ -44,8 +44,15 @@ const NOT_GRPC = encodeFields([[':status', '415']]);
 const LOOK_MS = 500;
 /** With certificates, part of the connections that clients without an identity may have. */
 const UNKNOWN_PART = 1 / 2;
-/** Part of the connections that clients with an identity leave free, so that others can begin. */
+/**
+ * Part of the connections that clients leave free. Servers may keep half of it. In the rest, any
+ * caller can make unary calls such as `GetStatus`, until newer connections need the place.
+ */
 const FREE_PART = 1 / 8;
+/** Owner of the connections of all clients in a cluster without certificates. */
+const CLIENTS = '(clients)';
+/** Connections that wait to be accepted. All servers of a cluster may connect at once. */
+const BACKLOG = 4096;
 /** Names of the resources in warnings and in `docs/limits.md`. */
 const MEMORY = 'bytes of requests and answers of a port';
 const CONNECTIONS = 'connections of a port';
@@ -90,13 +97,14 @@ export class Listener implements ServiceHost {
   };
   private readonly methods = new Map<string, Method>();
   private readonly connections = new Map<Socket, AcceptedConnection>();
-  /** Connections of known clients, with the first sender of each. Without certificates: all. */
-  private readonly known = new Map<Socket, Identity>();
+  /** Connections that hold a place, with the first sender of each. */
+  private readonly known = new Map<Socket, { readonly sender: Identity; readonly owner: string }>();
   /** The connections of `known` by their owner (see `ownerOf`), oldest first. */
   private readonly owned = new Map<string, Set<Socket>>();
   private readonly mostKnown: number;
-  /** Null without certificates. */
-  private readonly places: Places | null = null;
+  /** Places beyond `mostKnown` that only servers get. */
+  private readonly reserve: number;
+  private readonly places: Places;
   private readonly server: Server;
   private readonly options: ListenerOptions;
   private isStopping = false;
@@ -124,23 +132,22 @@ export class Listener implements ServiceHost {
       'grpc.reflection.v1alpha.ServerReflection',
     ]);
     const greet = (socket: Socket): void => this.greet(socket);
+    const free = Math.ceil(maxConnections * FREE_PART);
+    this.mostKnown = maxConnections - free;
+    this.reserve = Math.floor(free / 2);
     if (guard.tls === null) {
       this.server = createServer({ noDelay: true }, greet);
-      this.mostKnown = maxConnections;
-      // One more, because a new connection may replace an idle one.
-      this.server.maxConnections = maxConnections + 1;
+      this.places = new Places(maxConnections, maxConnections, (socket) => socket);
     } else {
       const ALPNProtocols = gateway === null ? ['h2'] : ['h2', 'http/1.1'];
       const tls = { ...guard.tls, ALPNProtocols, noDelay: true };
       this.server = guard.renews(createTlsServer(tls, greet));
-      this.mostKnown = maxConnections - Math.ceil(maxConnections * FREE_PART);
-      const places = new Places(maxConnections, Math.ceil(maxConnections * UNKNOWN_PART));
-      this.places = places;
-      // Emitted before the TLS handshake.
-      this.server.on('connection', (socket: Socket) => places.add(socket));
+      this.places = new Places(maxConnections, Math.ceil(maxConnections * UNKNOWN_PART));
       // Node.js leaves the connection open after a handshake that took too long.
       this.server.on('tlsClientError', (_error, socket: Socket) => socket.destroy());
     }
+    // Before the TLS handshake, and before `greet`.
+    this.server.prependListener('connection', (socket: Socket) => this.places.add(socket));
     this.server.on('connection', () => scheduler.onAccepted());
     let look: NodeJS.Timeout | undefined;
     this.server.on('close', () => clearInterval(look));
@@ -149,7 +156,7 @@ export class Listener implements ServiceHost {
       look = setInterval(() => {
         const now = performance.now();
         for (const connection of this.connections.values()) connection.endOverdue(now);
-        for (const [socket, { isOver }] of this.known) if (isOver()) this.dismiss(socket);
+        for (const [socket, { sender }] of this.known) if (sender.isOver()) this.dismiss(socket);
       }, LOOK_MS).unref();
     });
   }
@@ -186,7 +193,7 @@ export class Listener implements ServiceHost {
       add(MEMORY, owner, used / mostBytes);
     add(CONNECTIONS, UNLIMITED, this.known.size / this.mostKnown);
     for (const [owner, { size }] of this.owned) {
-      if (owner !== UNLIMITED) add(CONNECTIONS, owner, size / this.mostKnown);
+      if (owner !== UNLIMITED && owner !== CLIENTS) add(CONNECTIONS, owner, size / this.mostKnown);
     }
     return all;
   }
@@ -204,7 +211,7 @@ export class Listener implements ServiceHost {
       this.server.once('error', (error: NodeJS.ErrnoException) =>
         reject(bindError(address, '--listen', error)),
       );
-      this.server.listen(endpoint, resolve);
+      this.server.listen({ ...endpoint, backlog: BACKLOG }, resolve);
     });
     return formatAddress(host, (this.server.address() as AddressInfo).port);
   }
@@ -224,20 +231,20 @@ export class Listener implements ServiceHost {
   cut(): void {
     this.server.close();
     for (const connection of this.connections.values()) connection.close('the server stops');
-    this.places?.close();
+    this.places.close();
   }
 
   private greet(socket: Socket): void {
+    if (socket.destroyed) return;
     const { guard, gateway, onFault } = this.options;
     socket.on('error', (error: NodeJS.ErrnoException) => {
       // Errors of the network name a system call. All others are faults of this program.
       if (error.syscall === undefined && !isOfTls(error)) onFault(error);
     });
     const peer = guard.identityOfPeer(socket);
-    if (peer.role !== Role.Unknown && !this.admit(socket, peer)) {
-      socket.destroy();
-      return;
-    }
+    // Without certificates, only the first request shows what a connection may displace.
+    const waits = peer.role === Role.Trusted && this.known.size >= this.mostKnown;
+    if (peer.role !== Role.Unknown && !waits) this.admit(socket, peer);
     const begin = (isHttp1: boolean): void => this.begin(socket, peer, isHttp1);
     if (gateway === null) begin(false);
     else this.connections.set(socket, new NewConnection(socket, begin));
@@ -261,30 +268,32 @@ export class Listener implements ServiceHost {
     this.connections.set(socket, connection);
   }
 
-  /** Gives the connection of a known client a place. Returns false if there is none. */
-  private admit(socket: Socket, sender: Identity): boolean {
-    const owner = ownerOf(sender);
-    if (this.known.size >= this.mostKnown) {
+  /**
+   * Gives the connection of a known client a place, if one is free or yields to it. `isServer`: it
+   * calls a method of servers, which is the only sign of one without certificates.
+   */
+  private admit(socket: Socket, sender: Identity, isServer = false): void {
+    const owner = sender.role === Role.Trusted && !isServer ? CLIENTS : ownerOf(sender);
+    if (this.known.size >= this.mostKnown + (owner === UNLIMITED ? this.reserve : 0)) {
       const yielding = this.yieldingTo(owner);
-      if (yielding === undefined) return false;
+      if (yielding === undefined) return;
       this.dismiss(yielding);
       this.connections.get(yielding)?.close('another client needs the connection');
     }
-    this.known.set(socket, sender);
+    this.known.set(socket, { sender, owner });
     this.owned.set(owner, (this.owned.get(owner) ?? new Set<Socket>()).add(socket));
-    this.places?.hold(socket);
-    return true;
+    this.places.hold(socket);
   }
 
   /** Counts the connection as that of a stranger from now on. */
   private dismiss(socket: Socket): void {
-    const sender = this.known.get(socket);
-    if (sender === undefined) return;
+    const owner = this.known.get(socket)?.owner;
+    if (owner === undefined) return;
     this.known.delete(socket);
-    const own = this.owned.get(ownerOf(sender))!;
+    const own = this.owned.get(owner)!;
     own.delete(socket);
-    if (own.size === 0) this.owned.delete(ownerOf(sender));
-    this.places?.release(socket);
+    if (own.size === 0) this.owned.delete(owner);
+    this.places.release(socket);
     this.connections.get(socket)?.memory?.assign(STRANGERS);
   }
 
@@ -302,7 +311,7 @@ export class Listener implements ServiceHost {
     if (largest.size > (owner === UNLIMITED ? 0 : own.size + 1)) {
       return this.idlestOf(largest) ?? Array.from(largest).at(-1);
     }
-    return this.idlestOf(own) ?? this.idlestOf(largest);
+    return this.idlestOf(own) ?? (largest === own ? undefined : this.idlestOf(largest));
   }
 
   /** Returns an idle connection: one without any request, or with the oldest last request. */
@@ -359,12 +368,13 @@ export class Listener implements ServiceHost {
     const sender = guard.identityOf(peer, fields);
     // A view leader relays each stream of operations on a connection of its own (R2).
     const isRelayed = peer.role === Role.Server && sender !== peer && path === EXCHANGE.path;
-    if (isRelayed) this.dismiss(socket);
+    const isServer = method.rule === Rule.Server;
+    if (isRelayed || (isServer && this.known.get(socket)?.owner === CLIENTS)) this.dismiss(socket);
     // A client with a token is known from its first request on.
     if (sender.role !== Role.Unknown && !this.known.has(socket)) {
       // Other connections of a server are not those of the user whose call it relays.
       const first = peer.role === Role.Server && !isRelayed ? peer : sender;
-      this.admit(socket, first);
+      this.admit(socket, first, isServer);
       stream.memory.assign(ownerOf(first));
     }
     const refusal = method.refusal(sender);
@@ -381,10 +391,12 @@ export class Listener implements ServiceHost {
     const { requestStream, responseStream } = method.definition;
     const isOfClient = method.rule === Rule.User || method.rule === Rule.Admin;
     const quota = limits === null || !isOfClient ? null : limits.quotaOf(sender, socket);
-    if (requestStream || responseStream) {
+    const isStream = requestStream || responseStream;
+    // A stream would keep a connection that must stay free for servers and operators.
+    if (isStream && (!isOfClient || this.known.has(socket))) {
       return new StreamCall(stream, method, fields, sender, quota);
     }
-    const excess = quota === null ? null : quota.admit();
+    const excess = isStream ? `all ${CONNECTIONS} are in use` : (quota?.admit() ?? null);
     if (excess !== null) {
       this.refusals.overloaded += 1;
       return refuse(stream, statusBlock(serviceError(Code.Overloaded, excess), true));

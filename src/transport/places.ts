@@ -1,5 +1,7 @@
 import type { Socket } from 'node:net';
 
+type Key = string | Socket;
+
 interface Place {
   readonly socket: Socket;
   /** True if the connection does not give way to others. */
@@ -11,19 +13,22 @@ interface Place {
  * place can give way to it.
  */
 export class Places {
-  /** By the address of the client. A TLS socket has the address of the socket below it. */
-  private readonly places = new Map<string, Place>();
+  private readonly places = new Map<Key, Place>();
   private held = 0;
 
-  /** `mostFree`: most connections that hold no place. */
+  /**
+   * `mostFree`: most connections that hold no place. `keyOf` identifies a connection: by default
+   * by the client's address, which a TLS socket shares with the socket below it.
+   */
   constructor(
     private readonly most: number,
     private readonly mostFree = most,
+    private readonly keyOf: (socket: Socket) => Key = addressOf,
   ) {}
 
   /** Adds a connection that was just accepted. Closes it if all others hold their places. */
   add(socket: Socket): void {
-    const key = keyOf(socket);
+    const key = this.keyOf(socket);
     const place: Place = { socket, isHeld: false };
     const isFull = this.places.size >= this.most || this.places.size - this.held >= this.mostFree;
     if (isFull && !this.closeOldest()) {
@@ -38,7 +43,7 @@ export class Places {
 
   /** The connection keeps its place until it is closed or released. */
   hold(socket: Socket): void {
-    const place = this.places.get(keyOf(socket));
+    const place = this.places.get(this.keyOf(socket));
     if (place === undefined || place.isHeld) return;
     place.isHeld = true;
     this.held += 1;
@@ -46,7 +51,7 @@ export class Places {
 
   /** The connection gives way again, after those that do so already. */
   release(socket: Socket): void {
-    const key = keyOf(socket);
+    const key = this.keyOf(socket);
     const place = this.places.get(key);
     if (place?.isHeld !== true) return;
     this.remove(key, place);
@@ -59,7 +64,7 @@ export class Places {
     for (const { socket } of this.places.values()) socket.destroy();
   }
 
-  private remove(key: string, place: Place): void {
+  private remove(key: Key, place: Place): void {
     this.places.delete(key);
     if (place.isHeld) this.held -= 1;
   }
@@ -75,6 +80,6 @@ export class Places {
   }
 }
 
-function keyOf({ remoteAddress, remotePort }: Socket): string {
+function addressOf({ remoteAddress, remotePort }: Socket): string {
   return `${remoteAddress} ${remotePort}`;
 }

@@ -80,19 +80,20 @@ describe('a listener without services of its own, as any other,', () => {
     undo.push(() => listener.stop(0));
     const address = await listener.listen('127.0.0.1:0');
     const watch = headers(1, requestFields('/grpc.health.v1.Health/Watch'), Flag.EndHeaders);
-    const [idle, busy] = [await rawClient(address), await rawClient(address)];
-    const answer = ({ type }: { type: number }): boolean => type === FrameType.Settings;
-    for (const client of [idle, busy]) await client.find(answer);
-    busy.send(watch);
+    const idle = await rawClient(address);
+    await idle.find(({ type }) => type === FrameType.Settings);
     // One that wants nothing gives way.
-    const third = await rawClient(address);
+    const busy = await rawClient(address);
+    busy.send(watch);
     await until(() => idle.isClosed);
+    // The last place goes to the newest connection.
+    const third = await rawClient(address);
     third.send(watch);
     third.send(frameOf(FrameType.Ping, 0, 0, PING));
     await third.find(({ type }) => type === FrameType.Ping);
     const fourth = await rawClient(address);
-    await until(() => fourth.isClosed);
-    expect([busy.isClosed, third.isClosed, fourth.frames]).toEqual([false, false, []]);
+    await until(() => third.isClosed);
+    expect([busy.isClosed, fourth.isClosed]).toEqual([false, false]);
     busy.socket.destroy();
     await until(() => busy.isClosed);
     await expectHealthy(address);

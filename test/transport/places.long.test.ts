@@ -1,4 +1,4 @@
-// Connections without an identity, and what they leave to others.
+// What clients, and connections without an identity, leave of a port to others.
 import { mkdtempSync, rmSync } from 'node:fs';
 import { connect as connectHttp2 } from 'node:http2';
 import { get as httpsGet } from 'node:https';
@@ -11,13 +11,17 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import { Code } from '../../src/core/common/codes.js';
 import { parseAddress } from '../../src/transport/address.js';
+import { LibraryChannel } from '../../src/transport/grpc/library-channel.js';
 import { HttpListener } from '../../src/transport/http-listener.js';
 import { CLIENT_PATIENCE } from '../../src/transport/limits.js';
 import { Listener } from '../../src/transport/listener.js';
+import { PEER_METHODS, type PeerHandlers } from '../../src/transport/methods.js';
 import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
-import { credentialsOf } from '../../src/transport/security/credentials.js';
+import { credentialsOf, PLAIN } from '../../src/transport/security/credentials.js';
 import { TlsGuard } from '../../src/transport/security/guard.js';
 import { ExchangeClient } from '../../src/transport/streams/exchange-client.js';
+import { PeerLink, type PeerSink, servePeer } from '../../src/transport/streams/peer-link.js';
+import { GetStatusResponse, LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';
 import { ask, exchange, get, resultOf, undo, until } from './support.js';
 import { hashOf, userOf } from './security/support.js';
 
@@ -99,6 +103,61 @@ test.each([
   const later = Array.from({ length: MOST - 4 }, () => clientOf(address, { user: 'bob' }));
   for (const client of later) expect(await ask(client, get('k'))).toMatchObject(ok);
   for (const client of before) expect(await ask(client, get('k'))).toMatchObject(ok);
+});
+
+test.each([
+  ['without certificates', null],
+  ['of one user with a certificate', { user: 'bob' }],
+  ['of one user with a token', { token: TOKEN }],
+])('clients %s leave connections for servers and operators (R2)', async (_, identity) => {
+  const listener = new Listener([], { ...(identity && { guard: guard() }), maxConnections: MOST });
+  undo.push(() => listener.stop(0));
+  exchange((__, answer) => answer(resultOf(1)))(listener);
+  const received = new Set<number>();
+  const sink: PeerSink = {
+    clusterId: 'c',
+    self: 99,
+    streams: new Map(),
+    certificateOf: () => '',
+    receive: (from) => void received.add(from),
+  };
+  const peer: Pick<PeerHandlers, 'send'> = { send: (call, done) => servePeer(call, done, sink) };
+  listener.addService(PEER_METHODS, peer);
+  listener.addService(LeaderServiceService, {
+    getStatus: (__: unknown, done: (error: null, answer: unknown) => void) =>
+      done(null, GetStatusResponse.create({ epoch: 7 })),
+  });
+  const address = await listener.listen('127.0.0.1:0');
+  const credentials = identity ? credentialsOf({ certsDir: certs, ...identity }) : PLAIN;
+  const crowd = async (): Promise<number> => {
+    let served = 0;
+    for (let count = 0; count < 2 * MOST; count += 1) {
+      const client = new ExchangeClient(address, CLIENT_PATIENCE, credentials);
+      undo.push(() => client.close());
+      if ('version' in (await ask(client, get('k')))) served += 1;
+    }
+    return served;
+  };
+  expect(await crowd()).toBe(MOST - 2);
+  // More servers than the reserve has places.
+  for (const from of [1, 2, 3, 4]) {
+    const sender = { clusterId: 'c', from, incarnation: 1 };
+    const link = new PeerLink(address, sender, 99, identity ? guard().credentials : PLAIN);
+    undo.push(() => link.close());
+    await until(() => {
+      link.send({ type: 'pulse', sentMs: 0 });
+      link.flush();
+      return received.has(from);
+    });
+  }
+  expect(await crowd()).toBe(0);
+  expect(sink.streams.size).toBe(4);
+  const operator = new LibraryChannel(address, { credentials, pingMs: Infinity });
+  undo.push(() => operator.close());
+  const status = await new Promise((resolve) => {
+    operator.unary(LeaderServiceService.getStatus, {}, { timeoutMs: 10_000 }, resolve);
+  });
+  expect(status).toMatchObject({ epoch: 7 });
 });
 
 test('at most half of the connections have no identity, and the oldest is closed first', async () => {

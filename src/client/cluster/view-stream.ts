@@ -15,6 +15,8 @@ const POLL_MS = 5000;
 /** Pause before the next stream: usually, and while a standby may take over, ms. */
 const RETRY_MS = 500;
 const TAKEOVER_RETRY_MS = 50;
+/** Pause after the view leader had no capacity. Meanwhile servers' answers reveal new views, ms. */
+const FULL_RETRY_MS = 60_000;
 
 /** Receives the views that the active view leader sends. */
 export class ViewStream {
@@ -96,6 +98,10 @@ export class ViewStream {
   private onStreamEnd(address: string, error: CallError | null): number {
     if (error === null || this.cache.closed) return RETRY_MS;
     this.contacts.finder.onFailure(address, error);
+    if (error.errorCode === 'OVERLOADED') {
+      this.contacts.finder.release(address);
+      return FULL_RETRY_MS;
+    }
     if (
       error.status === STATUS.FAILED_PRECONDITION &&
       this.identity.foreignIn(error, address) === null

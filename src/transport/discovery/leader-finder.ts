@@ -20,6 +20,8 @@ const MISSED = 1.5;
 export interface FinderOptions extends ProberOptions {
   /** Interval at which a `Monitor` checks a view leader that works. */
   readonly checkMs: number;
+  /** Returns the least pause between two probes, ms. It grows with the number of callers. */
+  readonly leastPauseMs?: () => number;
   /** Returns the id with which a server reports to standbys that it misses the active one. */
   readonly serverId?: () => string;
 }
@@ -52,7 +54,9 @@ export class LeaderFinder {
 
   constructor(private readonly options: FinderOptions) {
     this.prober = new Prober(options, () =>
-      clock.now() - this.workedMs > MISSED * options.checkMs ? options.serverId?.() : undefined,
+      clock.now() - this.workedMs > MISSED * Math.max(options.checkMs, this.leastPauseMs)
+        ? options.serverId?.()
+        : undefined,
     );
     this.prober.listeners.add((peer) => {
       const answer = peer?.answer ?? null;
@@ -92,6 +96,11 @@ export class LeaderFinder {
     const peer = this.prober.peerAt(address);
     if (error.code !== STANDBY) this.failed = peer;
     this.prober.onFailure(peer, error);
+  }
+
+  /** Closes the connection to the address when its calls have finished. */
+  release(address: string): void {
+    this.prober.disconnect(this.prober.peerAt(address));
   }
 
   /** Drops connections that are not established, because their packets may have been lost. */
@@ -216,7 +225,11 @@ export class LeaderFinder {
       for (const peer of new Set([own, ...(isRound ? prober.all : [])])) {
         prober.probe(peer, isSuspected);
       }
-      timer = clock.setTimeout(check, isSuspected ? this.roundMs() : this.options.checkMs).unref();
+      const pauseMs = Math.max(
+        this.leastPauseMs,
+        isSuspected ? this.roundMs() : this.options.checkMs,
+      );
+      timer = clock.setTimeout(check, pauseMs).unref();
     };
     const hurry = (): void => {
       if (!prober.listeners.has(look)) return;
@@ -255,7 +268,11 @@ export class LeaderFinder {
   private roundMs(): number {
     const { least, most, share } = ROUND_MS;
     const grownMs = (clock.now() - this.workedMs) * share;
-    return Math.max(least, Math.min(most, 2 * this.options.checkMs, grownMs));
+    return Math.max(least, this.leastPauseMs, Math.min(most, 2 * this.options.checkMs, grownMs));
+  }
+
+  private get leastPauseMs(): number {
+    return this.options.leastPauseMs?.() ?? 0;
   }
 }
 
