@@ -50,6 +50,7 @@ export interface TenureHost {
 export class LeaderDriver {
   /** The newest heartbeat stream of each server. */
   private readonly streams = new Map<(reply: LeaderReply) => void, Ordinal>();
+  private readonly streamOf = new Map<Ordinal, (reply: LeaderReply) => void>();
   private readonly watchers = new Set<(update: ViewUpdate) => void>();
   /** Functions that end the open streams. */
   private readonly closers = new Set<() => void>();
@@ -210,11 +211,12 @@ export class LeaderDriver {
   connect(server: Ordinal, reply: (reply: LeaderReply) => void): void {
     // An earlier stream may belong to a paused process that a copy of its disk has displaced (V7).
     const message = 'another heartbeat stream was opened for this server';
-    for (const [former, owner] of this.streams) {
-      if (owner !== server) continue;
+    const former = this.streamOf.get(server);
+    if (former !== undefined) {
       this.streams.delete(former);
       former({ type: 'refusal', code: 'REGISTER_AGAIN', message });
     }
+    this.streamOf.set(server, reply);
     this.streams.set(reply, server);
   }
 
@@ -222,6 +224,7 @@ export class LeaderDriver {
     const server = this.streams.get(reply);
     if (server === undefined) return;
     this.streams.delete(reply);
+    this.streamOf.delete(server);
     this.machine.onStreamEnded(server, performance.now());
     this.host.flushSoon();
   }
@@ -297,6 +300,7 @@ export class LeaderDriver {
     this.isOver = true;
     this.connector.close();
     this.streams.clear();
+    this.streamOf.clear();
     for (const close of Array.from(this.closers)) close();
   }
 
@@ -312,7 +316,7 @@ export class LeaderDriver {
   }
 
   send(to: Ordinal, message: LeaderReply): void {
-    for (const [reply, server] of this.streams) if (server === to) reply(message);
+    this.streamOf.get(to)?.(message);
   }
 
   tryConnect(to: Ordinal, address: string): void {

@@ -26,6 +26,7 @@ import { decodeRecord } from '../viewstore/record-codec.js';
 import { AddressChecks } from './address-checks.js';
 import { afterAdoption } from './adoption.js';
 import { audited } from './audited-service.js';
+import { backlogClock } from './backlog.js';
 import { LeaderDriver } from './driver.js';
 import { ElectionDriver } from './election-driver.js';
 import { type FoundingOptions, ignoredOptions, parametersOf } from './founding.js';
@@ -174,6 +175,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       logBegin(options, store.name, view);
       const machine = new ViewLeader(settings, view, randomUUID(), performance.now(), isTakeover);
       machine.viewLeaders = () => gate.elected!.list().leaders.filter(isLive);
+      machine.backlogMs = backlogClock();
       const driver = new LeaderDriver(machine, gate.elected!, hasSpace, guard);
       driver.reportUsages(() => [
         ...listener.usages(),
@@ -206,8 +208,9 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const handlers = leaderService(gate, options.heartbeatIntervalMs, watches, roles);
     const recorded =
       audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit, () => gate.driver?.view);
+    const register = { ...LEADER_SERVICE.register, trim: gate.trim };
     listener.addService(
-      LEADER_SERVICE,
+      { ...LEADER_SERVICE, register },
       afterAdoption(recorded, () => gate.driver),
     );
     listener.addService(KEY_VALUE_METHODS, serverRelay(gate, credentials, relayed));

@@ -1,3 +1,5 @@
+import { Buffer } from 'node:buffer';
+
 import type { ErrorCode } from '../runtime/error-code.js';
 import { AddressChecks } from './address-checks.js';
 import { VIEW_LOST } from '../core/view-leader/founding-guard.js';
@@ -6,6 +8,8 @@ import { NO_VIEW, type View } from '../core/view/view.js';
 import type { OwnCluster } from '../transport/cluster-id.js';
 import type { Logger } from '../runtime/logger.js';
 import { viewFromWire } from '../wire/convert-view.js';
+import { FIELDS } from '../wire/gen/fields.js';
+import { ProtobufReader } from '../wire/protobuf-reader.js';
 import { PLAIN } from '../transport/security/credentials.js';
 import type { RegisterRequest } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderDriver } from './driver.js';
@@ -65,10 +69,29 @@ export class RecoveryGate {
     this.log.warn(what);
   }
 
+  /**
+   * Returns an encoded `RegisterRequest` without its view, unless a recovery needs that. After one,
+   * all servers send theirs at once, and decoding them would delay the registrations by seconds.
+   */
+  readonly trim = (request: Buffer): Buffer => {
+    if (this.elected?.election.isRecovering === true) return request;
+    const input = new ProtobufReader(request);
+    while (input.at < input.end) {
+      const start = input.at;
+      const tag = input.varint();
+      input.skip(tag);
+      if (tag >> 3 !== FIELDS.RegisterRequest.view[0]) continue;
+      return Buffer.concat([request.subarray(0, start), request.subarray(input.at)]);
+    }
+    return request;
+  };
+
   /** Takes the view of a registering server for the recovery, if there is one. */
-  offer({ id, clusterId, view }: RegisterRequest): void {
+  offer({ id, clusterId, epoch, view }: RegisterRequest): void {
     const { recovery, elected } = this;
     if (recovery === null || elected?.election.isRecovering !== true) return;
+    // The refusal makes the server send its view with the next attempt.
+    if (view === undefined && epoch > 0) return;
     const brought = view === undefined ? null : viewFromWire(view);
     const problem = recovery.offer({ id, clusterId, view: brought });
     if (problem !== '')

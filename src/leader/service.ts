@@ -20,16 +20,18 @@ import {
 import { KvsError } from '../runtime/kvs-error.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { StreamCall } from '../transport/grpc/stream-call.js';
+import { UnaryCall } from '../transport/grpc/unary-call.js';
 import { IS_OVER } from '../transport/security/guard.js';
 import { isOf, ownerOf, Role } from '../transport/security/identity.js';
 import { WireError } from '../wire/binary.js';
 import { leaderMessageFromWire } from '../wire/convert-leader.js';
-import { viewToWire, viewUpdateToWire } from '../wire/convert-view.js';
+import { viewUpdateToWire } from '../wire/convert-view.js';
+import { sharedView, withSharedView } from '../wire/shared-views.js';
 import type { LeaderReply } from '../core/view-leader/view-leader.js';
 import type { ViewUpdate } from '../core/protocol/messages.js';
 import { seesAll } from '../core/view/access.js';
 import { protocolOf } from '../core/view/view.js';
-import { HIDDEN_REASON, viewFor } from '../core/view/visibility.js';
+import { HIDDEN_REASON } from '../core/view/visibility.js';
 import type { Mode } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
 import { isOfFounding } from '../core/view-leader/founding-guard.js';
@@ -105,7 +107,7 @@ export function leaderService(
     getView: (call, done) => {
       const isLastKnown = call.request.lastKnown === true && gate.view.rows.length > 0;
       if (!isLastKnown && ready(done) === null) return;
-      const view = viewToWire(viewFor(gate.view, ownerOf(senderOf(call))));
+      const view = sharedView(gate.view, ownerOf(senderOf(call)));
       done(null, isLastKnown ? { view, ageMs: gate.elected!.viewAgeMs } : { view });
     },
     watchView: (call) => {
@@ -332,9 +334,8 @@ async function register(
     done(refusalError(status.UNAUTHENTICATED, 'UNAUTHENTICATED', IS_OVER));
     return;
   }
-  const viewAtMs = request.view?.epoch === request.epoch ? request.view.atMs : undefined;
   const certificate = role === Role.Trusted ? null : name;
-  const answer = await driver.register({ ...request, viewAtMs }, certificate);
+  const answer = await driver.register(request, certificate);
   if (answer === null) {
     done(unavailableError('UNAVAILABLE', 'the view leader has lost its store or its role'));
     return;
@@ -346,7 +347,11 @@ async function register(
     return;
   }
   const { ordinal, clusterId, view } = answer;
-  done(null, { ordinal, clusterId, heartbeatIntervalMs, view: viewToWire(view) });
+  // The first heartbeat must not wait behind clients, or behind the registrations of others.
+  if (call instanceof UnaryCall) call.memory.isOfServer = true;
+  const isKnown = request.epoch === view.epoch && request.clusterId === clusterId;
+  const sent = isKnown ? undefined : sharedView(view, null);
+  done(null, { ordinal, clusterId, heartbeatIntervalMs, view: sent });
 }
 
 /** Handles a heartbeat stream. It belongs to the server that its first heartbeat names. */
@@ -404,6 +409,8 @@ export const LEADER_SERVICE: typeof LeaderServiceService = {
       return bytes;
     },
   },
+  register: withSharedView(LeaderServiceService.register),
+  getView: withSharedView(LeaderServiceService.getView),
   watchView: { ...LeaderServiceService.watchView, responseSerialize: encodeShown },
 };
 

@@ -17,7 +17,7 @@ import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { leaderMessageToWire } from '../wire/convert-leader.js';
 import { required, WireError } from '../wire/binary.js';
-import { viewFromWire, viewUpdateFromWire } from '../wire/convert-view.js';
+import { viewFromWire, viewToWire, viewUpdateFromWire } from '../wire/convert-view.js';
 import {
   type HeartbeatRequest,
   type HeartbeatResponse,
@@ -29,12 +29,14 @@ import { notLeaderText } from './leader-relay.js';
 
 /** Time without an answer after which the next attempt begins: the first, and the longest, ms. */
 const CALL_MS = { least: 300, most: 2000 } as const;
+/** Least such time for each server of a large cluster, because all register together, ms. */
+const CALL_PER_SERVER_MS = 5;
 /** Deadline of a registration, ms. Its answer may wait for two writes to a slow view store. */
 const REGISTER_MS = 15_000;
 const NO_ANSWER = new CallError(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
 const PING_MS = 1000;
 const RETRY_MS = 200;
-/** Pause before the next attempt while a standby may take over. */
+/** Pause before the next attempt while a standby may take over; 1 ms for each server if more. */
 const TAKEOVER_RETRY_MS = 25;
 /** Interval at which a view leader with standbys is checked. Twice this silence starts a search. */
 const CHECK_MS = 250;
@@ -46,8 +48,14 @@ const RETRY_CAP_MS = 2000;
 const MEMBER_RETRY_MS = { least: 250, perServer: 30 } as const;
 /** Code of a failure that has none. */
 const UNNAMED = 'REFUSED';
+const RECOVERING: ErrorCode = 'RECOVERING';
 /** The absence of the view leader is a warning when it has outlasted a restart, ms. */
 const WARN_MS = 10_000;
+
+/** What a server reports about itself. `view`: the newest durable one. */
+export type Description = Omit<RegisterRequest, 'epoch' | 'viewAtMs' | 'view'> & {
+  readonly view: View | null;
+};
 
 /** The view leader's answer to a registration. */
 export interface Registration {
@@ -96,6 +104,8 @@ export class LeaderLink {
   private readonly absence: LoggedProblem;
   /** Number of servers in the view of this server; 0 if it is new. */
   private members = 0;
+  /** True from the refusal of a view leader that has lost its view until a registration. */
+  private isViewWanted = false;
   /** Ends the heartbeat stream, if there is one, and registers again. */
   registerAgain: (why: string) => void = () => undefined;
   /** Why this server is not registered; '' if it is. */
@@ -104,8 +114,8 @@ export class LeaderLink {
   constructor(
     private readonly addresses: readonly string[],
     private readonly credentials: Credentials,
-    /** Returns the registration request, called for each attempt. */
-    private readonly describe: () => RegisterRequest,
+    /** Called for each attempt. */
+    private readonly describe: () => Description,
     private readonly log: Logger,
     private readonly onRegistered: (registration: Registration) => void,
     private readonly onUpdate: (update: ViewUpdate) => void,
@@ -121,6 +131,7 @@ export class LeaderLink {
       clusterId: () => this.clusterId,
       followsHints: true,
       checkMs: CHECK_MS,
+      leastPauseMs: () => this.members / 2,
       serverId: () => (id ??= describe().id),
     });
   }
@@ -188,15 +199,23 @@ export class LeaderLink {
     const { finder } = this;
     const address = await finder.find('active', CALL_MS.most);
     if (this.closed || attempt !== this.attempt) return;
-    const request = this.describe();
-    this.members = request.view?.members.length ?? 0;
+    const { view, ...own } = this.describe();
+    const known = view !== null && view.epoch > 0 ? view : null;
+    this.members = known?.members.size ?? 0;
     if (address === null) {
       this.onFailure(this.whyNotFound(), failures);
       return;
     }
     this.address = address;
     const channel = finder.channelTo(address);
-    const callMs = Math.min(CALL_MS.most, CALL_MS.least * 2 ** Math.min(failures, 8));
+    const request: RegisterRequest = {
+      ...own,
+      epoch: known?.epoch ?? 0,
+      viewAtMs: known?.atMs,
+      view: known !== null && this.isViewWanted ? viewToWire(known) : undefined,
+    };
+    const usualMs = Math.min(CALL_MS.most, CALL_MS.least * 2 ** Math.min(failures, 8));
+    const callMs = Math.max(usualMs, CALL_PER_SERVER_MS * this.members);
     let isLate = false;
     const fail = (error: CallError): void => {
       finder.onFailure(address, error);
@@ -212,8 +231,11 @@ export class LeaderLink {
       if (!(outcome instanceof CallError)) {
         this.endAttempts();
         this.address = address;
-        this.onResponse(channel, outcome, failures);
-      } else if (isFinal(outcome) || (!isLate && attempt === this.attempt)) fail(outcome);
+        this.onResponse(channel, outcome, known, failures);
+        return;
+      }
+      this.isViewWanted ||= outcome.refusal === RECOVERING;
+      if (isFinal(outcome) || (!isLate && attempt === this.attempt)) fail(outcome);
     });
     this.calls.add(call);
   }
@@ -272,21 +294,33 @@ export class LeaderLink {
     const isGone = error.status === STATUS.UNAVAILABLE || error.status === STATUS.DEADLINE_EXCEEDED;
     const isTakeover = this.finder.isShared && isGone && (code === STANDBY || code === UNNAMED);
     const usualMs = code === TOO_EARLY ? RETRY_MS : mostPauseMs(this.members);
-    const backoff = { least: RETRY_MS, most: isTakeover ? TAKEOVER_RETRY_MS : usualMs };
+    const backoff = { least: RETRY_MS, most: isTakeover ? this.takeoverRetryMs : usualMs };
     this.after(backoffMs(failures, backoff), () => this.connect(failures + 1));
   }
 
-  private onResponse(channel: Channel, response: RegisterResponse, failures: number): void {
+  private get takeoverRetryMs(): number {
+    return Math.max(TAKEOVER_RETRY_MS, this.members);
+  }
+
+  /** `known`: the view that the request has named. */
+  private onResponse(
+    channel: Channel,
+    response: RegisterResponse,
+    known: View | null,
+    failures: number,
+  ): void {
     const { ordinal, clusterId, heartbeatIntervalMs } = response;
     let view: View;
     try {
-      view = viewFromWire(required(response.view, 'view'));
+      view = response.view ? viewFromWire(response.view) : required(known ?? undefined, 'view');
     } catch (error) {
       this.onFailure(new CallError(STATUS.UNKNOWN, invalid(error)), failures);
       return;
     }
     this.absence.resolve(`registered with the view leader at ${this.address}`);
     this.registered = true;
+    this.isViewWanted = false;
+    this.members = view.members.size;
     this.problem = '';
     this.onRegistered({ ordinal, clusterId, heartbeatIntervalMs, view });
     this.beat(channel, clusterId);
@@ -303,7 +337,7 @@ export class LeaderLink {
       this.problem = why;
       this.absence.report('info', `lost the view leader at ${this.address}: ${why}`);
       stream.cancel();
-      const pauseMs = this.finder.isShared ? TAKEOVER_RETRY_MS : RETRY_MS;
+      const pauseMs = this.finder.isShared ? this.takeoverRetryMs : RETRY_MS;
       this.after(pauseMs, () => this.connect(0));
     };
     const onMessage = (response: HeartbeatResponse): void => {

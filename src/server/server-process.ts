@@ -29,10 +29,10 @@ import { type ClientLimitOptions, clientLimitsOf } from '../transport/security/c
 import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
 import { Rule } from '../transport/security/rules.js';
 import { Signpost } from '../transport/signpost.js';
-import { launchToWire, viewToWire } from '../wire/convert-view.js';
+import { launchToWire } from '../wire/convert-view.js';
 import type { KeyValueServiceServer } from '../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
-import type { View as WireView } from '../wire/gen/kvs/v1/view.js';
+import { withSharedView } from '../wire/shared-views.js';
 import { type DiskSpaceLevel, DiskWatch } from '../runtime/disk-watch.js';
 import { Inbound } from './inbound.js';
 import { recordDeletion } from './audited-operations.js';
@@ -312,7 +312,7 @@ export class ServerProcess {
         build: BUILD,
         launch: this.options.launch && launchToWire(this.options.launch),
         clusterId: this.storage.identity.clusterId,
-        ...this.viewKnown(known),
+        view: this.driver?.machine.view ?? known,
       }),
       this.options.log,
       (registration: Registration) => {
@@ -355,13 +355,6 @@ export class ServerProcess {
     const found = await identify(address, IDENTIFY_MS, this.guard.credentials);
     const why = duplicateOf({ id, start: this.startNumber }, found, address);
     if (why !== null) throw new RegistrationRefused(DUPLICATE, why);
-  }
-
-  /** Returns the newest durable view, for the registration. */
-  private viewKnown(recovered: View | null): { epoch: number; view: WireView | undefined } {
-    const view = this.driver?.machine.view ?? recovered;
-    if (view === null || view.epoch === 0) return { epoch: 0, view: undefined };
-    return { epoch: view.epoch, view: viewToWire(view) };
   }
 
   private async recover(): Promise<ReturnType<LogReplay['finish']>> {
@@ -499,7 +492,8 @@ export class ServerProcess {
   private addServices(): void {
     const { listener } = this;
     const gateway = new Gateway(this.inbound, this.audit);
-    listener.addService(KEY_VALUE_METHODS, keyValueService(gateway));
+    const getServerView = withSharedView(KEY_VALUE_METHODS.getServerView);
+    listener.addService({ ...KEY_VALUE_METHODS, getServerView }, keyValueService(gateway));
     const activity: Pick<KeyValueServiceServer, 'getActivity'> = {
       getActivity: (call, done) => {
         const rule = call.request.withoutKeys === true ? Rule.User : Rule.Admin;

@@ -1,15 +1,13 @@
 import type { sendUnaryData } from '@grpc/grpc-js';
 
 import { Code } from '../core/common/codes.js';
-import type { View } from '../core/view/view.js';
-import { viewFor } from '../core/view/visibility.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { serviceError } from '../transport/grpc-errors.js';
 import type { KEY_VALUE_METHODS } from '../transport/methods.js';
 import { ownerOf } from '../transport/security/identity.js';
 import { ExchangeServer } from '../transport/streams/exchange-server.js';
 import type { FrameCall } from '../transport/streams/frame-call.js';
-import { viewToWire } from '../wire/convert-view.js';
+import { sharedView } from '../wire/shared-views.js';
 import type { GetServerViewResponse } from '../wire/gen/kvs/v1/kv.js';
 import { AuditedOperations } from './audited-operations.js';
 import type { Gateway } from './gateway/gateway.js';
@@ -22,10 +20,10 @@ export function keyValueService(
 ): Record<Exclude<keyof typeof KEY_VALUE_METHODS, 'getActivity'>, unknown> {
   const { inbound, audit: log } = gateway;
   const viewAs =
-    (shown: (view: View, user: string) => View) =>
+    (userOf: (call: object) => string | null) =>
     (call: object, done: sendUnaryData<GetServerViewResponse>) => {
       const { view } = inbound;
-      if (view !== null) done(null, { view: viewToWire(shown(view, ownerOf(senderOf(call)))) });
+      if (view !== null) done(null, { view: sharedView(view, userOf(call)) });
       else done(serviceError(Code.Unavailable, 'this server has no view yet'));
     };
   return {
@@ -36,7 +34,7 @@ export function keyValueService(
     },
     ...unaryHandlers(gateway),
     watch: (call: WatchCall) => serveWatch(gateway, call),
-    getServerView: viewAs(viewFor),
-    getWholeView: viewAs((view) => view),
+    getServerView: viewAs((call) => ownerOf(senderOf(call))),
+    getWholeView: viewAs(() => null),
   };
 }

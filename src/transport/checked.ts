@@ -15,15 +15,22 @@ const FRAMES: ReadonlySet<string> = new Set([EXCHANGE.path, SEND.path]);
 /** Largest request to health and reflection, which contain only names of services and files. */
 const NAMES_BYTES = 1024;
 
-/** Returns the decoder of a method's requests. It throws WireError for an invalid one. */
+/**
+ * Returns the decoder of a method's requests. It throws WireError for an invalid one. `trim`
+ * removes the fields that need neither a check nor decoding.
+ */
 export function readerOf({
   path,
   requestDeserialize,
-}: MethodDefinition<unknown, unknown>): (bytes: Buffer) => unknown {
+  trim,
+}: MethodDefinition<unknown, unknown> & { readonly trim?: (bytes: Buffer) => Buffer }): (
+  bytes: Buffer,
+) => unknown {
   if (FRAMES.has(path)) return requestDeserialize;
   const name = (REQUESTS as Partial<typeof REQUESTS>)[path as keyof typeof REQUESTS];
   const isOfNames = path.startsWith('/grpc.');
-  return (bytes) => {
+  return (whole) => {
+    const bytes = trim?.(whole) ?? whole;
     if (name !== undefined) checkRanges(name, bytes);
     else if (isOfNames && bytes.length > NAMES_BYTES) {
       throw new WireError(`the request has ${bytes.length} bytes; accepted: ${NAMES_BYTES}`);

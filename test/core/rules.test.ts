@@ -174,6 +174,30 @@ describe('the failure detector', () => {
     expect(detector.look([1, 2, 3], [], none, 10_000).down).toEqual([3]);
   });
 
+  test('after a start in a large cluster, no server is down while others still register', () => {
+    const detector = new FailureDetector(settings);
+    const all = Array.from({ length: 1000 }, (_, at) => at + 1);
+    for (const server of all) detector.expect(server, false, 0);
+    const downAt = (now: number, registered: number) => {
+      for (const server of all.slice(0, registered)) detector.heard(server, now);
+      return detector.look(all, [], none, now).down;
+    };
+    expect([downAt(9000, 700), downAt(12_000, 900), downAt(15_000, 999)]).toEqual([[], [], []]);
+    expect(downAt(20_000, 999)).toEqual([1000]);
+  });
+
+  test('unread input of the view leader excuses silence, unless a peer misses the server', () => {
+    const detector = new FailureDetector(settings);
+    const downAt = (now: number, backlogMs: number, isMissed = false) => {
+      for (const server of [1, 2]) detector.heard(server, now);
+      const evidence = { holders: () => null, isMissed: () => isMissed, isHeldBack: () => false };
+      return detector.look([1, 2, 3], [], none, now, { ...evidence, backlogMs }).down;
+    };
+    detector.heard(3, 0);
+    expect([downAt(3000, 2500), downAt(3000, 2500, true), downAt(3000, 0)]).toEqual([[], [3], [3]]);
+    expect(downAt(11_000, 11_000)).toEqual([3]);
+  });
+
   test('the last of one or two is taken out alone, but not the half that is left (V6)', () => {
     const detector = new FailureDetector(settings);
     for (const server of [1, 2, 3, 4]) detector.heard(server, 0);

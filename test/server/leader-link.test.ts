@@ -1,15 +1,25 @@
 import { afterEach, expect, test } from '@jest/globals';
-import { status } from '@grpc/grpc-js';
+import { type sendUnaryData, status } from '@grpc/grpc-js';
 import { pino } from 'pino';
 
 import { Relay } from '../../src/tools/harness/relay.js';
 import { type Credentials, PLAIN } from '../../src/transport/security/credentials.js';
 import { LeaderLink } from '../../src/server/leader-link.js';
+import { unavailableError } from '../../src/transport/grpc-errors.js';
 import { Listener } from '../../src/transport/listener.js';
 import { viewToWire } from '../../src/wire/convert-view.js';
-import { LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';
+import { LeaderServiceService, type RegisterRequest } from '../../src/wire/gen/kvs/v1/leader.js';
 import { rowOf, viewOf } from '../core/views.js';
 
+const SERVER = {
+  id: 'id',
+  address: 'a',
+  zone: '',
+  machine: '',
+  weight: 1,
+  incarnation: 1,
+  start: 1,
+};
 const undo: (() => unknown)[] = [];
 
 afterEach(async () => {
@@ -59,18 +69,7 @@ function register(port: number, credentials: Credentials): Promise<number> {
     const link = new LeaderLink(
       [`127.0.0.1:${port}`],
       credentials,
-      () => ({
-        id: 'id',
-        address: 'a',
-        zone: '',
-        machine: '',
-        weight: 1,
-        incarnation: 1,
-        start: 1,
-        clusterId: '',
-        epoch: 0,
-        view: undefined,
-      }),
+      () => ({ ...SERVER, clusterId: '', view: null }),
       pino({ level: 'silent' }),
       ({ ordinal }) => resolve(ordinal),
       () => undefined,
@@ -94,6 +93,30 @@ test('a registration succeeds although each answer arrives after the next attemp
     former = answer;
   };
   expect(await register(await leader(() => '', hold), PLAIN)).toBe(1);
+});
+
+test('a member sends its view only to a view leader that recovers, and needs none in return', async () => {
+  const view = viewOf(4, rowOf(1, [1]), [1]);
+  const requests: RegisterRequest[] = [];
+  const listener = new Listener([]);
+  undo.push(() => listener.cut());
+  listener.addService(LeaderServiceService, {
+    register: ({ request }: { request: RegisterRequest }, done: sendUnaryData<unknown>) => {
+      requests.push(request);
+      if (request.view === undefined) done(unavailableError('RECOVERING', 'it waits'));
+      else done(null, { ordinal: 1, clusterId: 'test', heartbeatIntervalMs: 100 });
+    },
+  });
+  const address = await listener.listen('127.0.0.1:0');
+  const registered = await new Promise((resolve, reject) => {
+    const describe = () => ({ ...SERVER, clusterId: 'test', view });
+    const log = pino({ level: 'silent' });
+    const link = new LeaderLink([address], PLAIN, describe, log, resolve, reject, reject);
+    undo.push(() => link.close());
+    link.start();
+  });
+  expect(registered).toMatchObject({ ordinal: 1, view });
+  expect(requests[0]).toMatchObject({ epoch: 4, viewAtMs: view.atMs, view: undefined });
 });
 
 test('new certificates are used for the next attempt, although the connection is open', async () => {

@@ -153,7 +153,7 @@ function serverOf(addresses: readonly string[]): { link: LeaderLink; epochs: num
   const link = new LeaderLink(
     addresses,
     PLAIN,
-    () => ({ ...request, machine: '', clusterId: '', epoch: 0, view: undefined }),
+    () => ({ ...request, machine: '', clusterId: '', view: null }),
     pino({ level: 'silent' }),
     ({ view }) => void epochs.push(view.epoch),
     () => undefined,

@@ -10,6 +10,8 @@ export const TOGETHER_MS = 30;
 const OUTLIVE_MS = 250;
 /** Pause between the first attempts to connect to a suspect, ms. It doubles up to `most`. */
 const PAUSE_MS = { least: 10, most: 200 } as const;
+/** Most attempts in `PAUSE_MS.most`, because after a start all servers are suspects. */
+const MOST_ATTEMPTS = 32;
 
 /** A server without a heartbeat stream. Monotonic ms. */
 interface Suspect {
@@ -32,6 +34,8 @@ export class Deaths {
   private readonly aliveMs = new Map<Ordinal, number>();
   /** Replicas to connect to, because a killed process may take a while to close its port. */
   private readonly toProbe = new Set<Ordinal>();
+  /** No attempt to connect to a suspect is due before this time, monotonic ms. */
+  private dueMs = Infinity;
 
   constructor(
     private readonly draft: NextView,
@@ -39,10 +43,12 @@ export class Deaths {
   ) {}
 
   /** Call when the heartbeat stream of the server has ended, or was not opened yet. */
-  suspect(server: Ordinal, wasHeard: boolean): void {
+  suspect(server: Ordinal, wasHeard: boolean, now: number): void {
     if (this.suspects.has(server) || !this.draft.isUp(server)) return;
     const pauseMs = PAUSE_MS.least;
-    this.suspects.set(server, { wasHeard, triesAtMs: -Infinity, pauseMs, refusedMs: Infinity });
+    const triesAtMs = now + this.turnMs;
+    this.suspects.set(server, { wasHeard, triesAtMs, pauseMs, refusedMs: Infinity });
+    this.dueMs = Math.min(this.dueMs, triesAtMs);
   }
 
   /** Call with each registration and heartbeat. */
@@ -59,12 +65,16 @@ export class Deaths {
   due(now: number): Member[] {
     const due = Array.from(this.toProbe).filter((server) => !this.suspects.has(server));
     this.toProbe.clear();
-    for (const [server, suspect] of this.suspects) {
-      if (!this.draft.isUp(server)) this.suspects.delete(server);
-      else if (now >= suspect.triesAtMs) {
-        suspect.triesAtMs = now + suspect.pauseMs;
-        suspect.pauseMs = Math.min(PAUSE_MS.most, 2 * suspect.pauseMs);
-        due.push(server);
+    if (now >= this.dueMs) {
+      this.dueMs = Infinity;
+      for (const [server, suspect] of this.suspects) {
+        if (!this.draft.isUp(server)) this.suspects.delete(server);
+        else if (now >= suspect.triesAtMs) {
+          suspect.triesAtMs = now + suspect.pauseMs + this.turnMs;
+          suspect.pauseMs = Math.min(PAUSE_MS.most, 2 * suspect.pauseMs);
+          due.push(server);
+        }
+        this.dueMs = Math.min(this.dueMs, suspect.triesAtMs);
       }
     }
     return due.flatMap((server) => this.draft.member(server) ?? []);
@@ -116,6 +126,11 @@ export class Deaths {
       isMissed ||= left.length > 0;
     }
     return isMissed;
+  }
+
+  /** Added to each pause, so that the number of suspects does not raise the rate of attempts. */
+  private get turnMs(): number {
+    return PAUSE_MS.most * Math.max(0, this.suspects.size / MOST_ATTEMPTS - 1);
   }
 
   private rowsOf(server: Ordinal): LogRow[] {

@@ -20,6 +20,8 @@ export interface Evidence {
   isMissed(server: Ordinal): boolean;
   /** It is known to be slow, and is in no replica set, so nothing waits for it. */
   isHeldBack(server: Ordinal): boolean;
+  /** Time since the view leader last had no unread input, ms. Heartbeats may wait that long. */
+  readonly backlogMs?: number;
 }
 
 /** Servers that are about to be down although they have not been silent for long. */
@@ -47,6 +49,10 @@ export interface Findings {
 }
 
 const LEAST_WINDOW_MS = 5000;
+/** Most time that the view leader's own backlog excuses, as a multiple of `downAfterMs`. */
+const MOST_BACKLOG = 10;
+/** Time for each server by which registrations may follow each other, less `downAfterMs`, ms. */
+const GAP_PER_SERVER_MS = 5;
 
 /**
  * Failure detector: measures the time since the last heartbeat of each server.
@@ -61,8 +67,11 @@ export class FailureDetector {
   private readonly downMs = new Map<Ordinal, number>();
   /** Time to come back that a server was given since its last heartbeat, ms. */
   private readonly givenMs = new Map<Ordinal, number>();
-  /** Servers that have not registered since a takeover. */
+  /** Servers that have not registered since the start or takeover. */
   private readonly awaited = new Set<Ordinal>();
+  private isTakeover = false;
+  /** When the last of these registered, unless `look` has given the others more time for it. */
+  private arrivedMs = -Infinity;
   private readonly sleeps = new SleepDetector();
   /** When the clocks were last read, monotonic ms. */
   private readMs = Infinity;
@@ -77,10 +86,14 @@ export class FailureDetector {
     this.strain = new Strain(settings.downAfterMs);
   }
 
-  /** Gives a server that was known before this process started time to come back. */
+  /**
+   * Gives a server that was known before this process started time to come back. In a large
+   * cluster it lasts while other servers continue to arrive, because this one may wait behind them.
+   */
   expect(server: Ordinal, down: boolean, now: number): void {
     this.wait(server, this.settings.startupGraceMs, now);
     if (down) this.downMs.set(server, now);
+    else this.awaited.add(server);
   }
 
   /**
@@ -88,6 +101,7 @@ export class FailureDetector {
    * `downAfterMs` from the last arrival of another one, or a quarter of that if a peer misses it.
    */
   expectAtOnce(server: Ordinal, down: boolean, now: number): void {
+    this.isTakeover = true;
     this.heardMs.set(server, now);
     if (down) this.downMs.set(server, now);
     else this.awaited.add(server);
@@ -134,17 +148,14 @@ export class FailureDetector {
   }
 
   heard(server: Ordinal, now: number): void {
-    if (this.awaited.delete(server)) {
-      for (const other of this.awaited) {
-        this.heardMs.set(other, Math.max(now, this.heardMs.get(other) ?? now));
-      }
-    }
+    if (this.awaited.delete(server)) this.arrivedMs = now;
     this.heardMs.set(server, Math.max(now, this.heardMs.get(server) ?? now));
     this.downMs.delete(server);
     this.givenMs.delete(server);
   }
 
   markDown(server: Ordinal, now: number): void {
+    if (!this.isTakeover) this.awaited.delete(server);
     this.downMs.set(server, now);
   }
 
@@ -180,6 +191,20 @@ export class FailureDetector {
     return up.some(isNext) && up.every((server) => this.countedMs(server, now) < downAfterMs * 1.5);
   }
 
+  /** Sets the time of the servers that have not registered yet: see `expect` and `expectAtOnce`. */
+  private awaitOthers(now: number, isMissed: Evidence['isMissed']): void {
+    const { downAfterMs } = this.settings;
+    const gapMs = Math.max(0, GAP_PER_SERVER_MS * this.heardMs.size - downAfterMs);
+    const heardMs = this.arrivedMs + gapMs - (this.isTakeover ? 0 : downAfterMs);
+    for (const server of this.awaited) {
+      this.heardMs.set(server, Math.max(heardMs, this.heardMs.get(server)!));
+      const silentMs = this.silentMs(server, now);
+      const isEarly = this.isTakeover && silentMs >= downAfterMs / 4 && silentMs < downAfterMs;
+      if (isEarly && isMissed(server)) this.heardMs.set(server, now - downAfterMs - 1);
+    }
+    this.arrivedMs = -Infinity;
+  }
+
   /** Time since the server was marked as down; 0 if it is not. */
   downForMs(server: Ordinal, now: number): number {
     return now - (this.downMs.get(server) ?? now);
@@ -191,24 +216,26 @@ export class FailureDetector {
     down: readonly Ordinal[],
     { dead, lost, leaving }: Away,
     now: number,
-    { holders, isMissed, isHeldBack } = NO_EVIDENCE,
+    { holders, isMissed, isHeldBack, backlogMs = 0 } = NO_EVIDENCE,
   ): Findings {
     const { downAfterMs, replaceAfterMs } = this.settings;
-    for (const server of this.awaited) {
-      const silentMs = this.silentMs(server, now);
-      const isEarly = silentMs >= downAfterMs / 4 && silentMs < downAfterMs;
-      if (isEarly && isMissed(server)) this.heardMs.set(server, now - downAfterMs - 1);
-    }
+    this.awaitOthers(now, isMissed);
     this.strain.tick(up, now);
-    const isDue = (server: Ordinal): boolean =>
-      dead.has(server) || this.countedMs(server, now) >= downAfterMs;
+    const excusedMs = Math.min(backlogMs, MOST_BACKLOG * downAfterMs);
+    const isDue = (server: Ordinal): boolean => {
+      if (dead.has(server)) return true;
+      if (this.silentMs(server, now) < downAfterMs) return false;
+      const overMs = this.countedMs(server, now) - downAfterMs;
+      return overMs >= excusedMs || (overMs >= 0 && isMissed(server));
+    };
     const due = up.filter(isDue);
     // The delay that made a server slow also delays its heartbeats (H2).
     const isLate = (server: Ordinal): boolean =>
       !dead.has(server) && this.countedMs(server, now) < 2 * downAfterMs && isHeldBack(server);
     this.silent = new Set(due.every(isLate) ? [] : due);
-    const timely = up.filter((server) => !due.includes(server) || !isLate(server));
-    const waits = this.awaitsOthers(timely, dead, now);
+    const late = new Set(due.filter(isLate));
+    const timely = up.filter((server) => !late.has(server));
+    const waits = due.length > 0 && this.awaitsOthers(timely, dead, now);
     const isGone = (server: Ordinal): boolean =>
       !leaving.has(server) && ((!waits && this.silent.has(server)) || lost.has(server));
     const gone = up.filter(isGone);

@@ -42,6 +42,8 @@ export class NextView {
   /** Last epoch in which each server completed or lost a copy, since this process runs. */
   readonly copiesChangedAt = new Map<Ordinal, Epoch>();
   private readonly changedMembers = new Map<Ordinal, Member>();
+  /** Result of `members`; null after a change. */
+  private listed: readonly Member[] | null = null;
   /** Every log as it will be. */
   private readonly logs: Map<LogId, LogRow>;
   private readonly changedLogs = new Set<LogId>();
@@ -167,9 +169,9 @@ export class NextView {
     return this.changedMembers.get(ordinal) ?? this.base.members.get(ordinal);
   }
 
-  members(): Member[] {
-    const ordinals = new Set([...this.base.members.keys(), ...this.changedMembers.keys()]);
-    return Array.from(ordinals).flatMap((ordinal) => this.member(ordinal) ?? []);
+  members(): readonly Member[] {
+    this.listed ??= Array.from(new Map([...this.base.members, ...this.changedMembers]).values());
+    return this.listed;
   }
 
   /**
@@ -243,6 +245,7 @@ export class NextView {
     }
     if (before?.state !== member.state) this.stateEpochs.set(member.ordinal, this.nextEpoch);
     this.changedMembers.set(member.ordinal, member);
+    this.listed = null;
     this.because(reason);
     this.dueMs = -Infinity;
   }
@@ -412,6 +415,7 @@ export class NextView {
     for (const log of this.rowEpochs.keys()) if (!next.logs.has(log)) this.rowEpochs.delete(log);
     dropForgotten(next, this.copiesChangedAt, this.stateEpochs, this.full, this.busy);
     this.changedMembers.clear();
+    this.listed = null;
     this.changedLogs.clear();
     this.newSets.clear();
     this.founded.clear();

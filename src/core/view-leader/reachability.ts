@@ -1,6 +1,7 @@
 import { BrokenLinks } from './broken-links.js';
 import type { NextView } from './next-view.js';
-import type { Ordinal } from '../common/ids.js';
+import { getOrAdd } from '../common/get-or-add.js';
+import { NOBODY, type Ordinal } from '../common/ids.js';
 import { cpuAdvice, type Strain } from './strain.js';
 import {
   bucketsIn,
@@ -19,6 +20,10 @@ const PAUSE_MS = {
   silent: 500,
   others: 5000,
 } as const;
+/** In a large cluster, `others` is this time for each server, so that the rate is fixed, ms. */
+const PAUSE_PER_SERVER_MS = 50;
+/** Most attempts that begin together. The servers that have waited longest come first. */
+const ATTEMPTS_AT_ONCE = 16;
 /** A plan waits at most this long for the first connection to a new server, ms. */
 const FIRST_CONNECTION_MS = 5000;
 /** A server that cannot be reached gets a notice at this interval, ms. */
@@ -43,6 +48,15 @@ interface Contact {
   noticeMs: number;
 }
 
+/** What the verdicts of one tick rest on. */
+interface Facts {
+  readonly links: BrokenLinks;
+  /** True when the view leader reaches no other server either, which says nothing of `server`. */
+  isBlind(server: Ordinal): boolean;
+  /** Returns its live primaries, secondaries and learners; undefined if it is in no row. */
+  peersOf(server: Ordinal): Ordinal[] | undefined;
+}
+
 export interface ReachabilitySettings {
   readonly downAfterMs: number;
 }
@@ -61,6 +75,8 @@ export class Reachability {
   /** Peers from which each server receives nothing, as of its last heartbeat, and since when. */
   private readonly unheard = new Map<Ordinal, Map<Ordinal, number>>();
   private readonly unreachable = new Set<Ordinal>();
+  /** True after a tick or an event that may make an attempt due. Most heartbeats are neither. */
+  private mayBeDue = false;
   /** A state counts when it has lasted for this time, ms. */
   private readonly believedMs: number;
 
@@ -84,6 +100,7 @@ export class Reachability {
       for (const others of this.unheard.values()) others.delete(server);
     }
     this.contactOf(server, now).heardMs = now;
+    this.mayBeDue = true;
   }
 
   forgetServers(view: View): void {
@@ -94,9 +111,12 @@ export class Reachability {
   heard(from: Ordinal, unheard: readonly Ordinal[], now: number): void {
     const contact = this.contactOf(from, now);
     contact.heardMs = now;
+    if (unheard.length === 0) {
+      this.unheard.delete(from);
+      return;
+    }
     const before = this.unheard.get(from);
     this.unheard.set(from, new Map(unheard.map((other) => [other, before?.get(other) ?? now])));
-    if (unheard.length === 0) return;
     contact.silenceMs = now;
     for (const other of unheard) this.contactOf(other, now).silenceMs = now;
   }
@@ -131,33 +151,42 @@ export class Reachability {
   hasten(server: Ordinal): void {
     const contact = this.contacts.get(server);
     if (contact?.failingMs === Infinity) contact.triedMs = -Infinity;
+    this.mayBeDue = true;
   }
 
   /** Servers to connect to now. */
   due(now: number): Member[] {
-    return this.draft.members().filter((member) => {
-      const contact = this.contacts.get(member.ordinal);
-      if (
-        contact === undefined ||
-        stageOf(member) === 'removed' ||
-        !this.isAlive(member.ordinal, now)
-      ) {
-        return false;
-      }
-      if (now - contact.triedMs < pauseOf(contact)) return false;
-      contact.triedMs = now;
-      return true;
-    });
+    if (!this.mayBeDue) return [];
+    this.mayBeDue = false;
+    const calmMs = Math.max(PAUSE_MS.others, PAUSE_PER_SERVER_MS * this.contacts.size);
+    const due: [Contact, Member][] = [];
+    for (const [server, contact] of this.contacts) {
+      if (now - contact.triedMs < pauseOf(contact, calmMs) || !this.isAlive(server, now)) continue;
+      const member = this.draft.member(server);
+      if (member !== undefined && stageOf(member) !== 'removed') due.push([contact, member]);
+    }
+    const dueMs = ([contact]: [Contact, Member]): number =>
+      Math.max(0, contact.triedMs + pauseOf(contact, calmMs));
+    const first = due
+      .toSorted((one, other) => dueMs(one) - dueMs(other))
+      .slice(0, ATTEMPTS_AT_ONCE);
+    for (const [contact] of first) contact.triedMs = now;
+    return first.map(([, member]) => member);
   }
 
   /** Call at each tick, before the results are used. */
   judge(now: number): void {
-    const links = this.brokenLinks(now);
-    for (const member of this.draft.members()) {
+    this.mayBeDue = true;
+    const suspects = this.draft
+      .members()
+      .filter(({ ordinal }) => this.unreachable.has(ordinal) || this.isFailing(ordinal, now));
+    if (suspects.length === 0) return;
+    const facts = this.factsAt(now);
+    for (const member of suspects) {
       const { ordinal } = member;
       if (this.unreachable.has(ordinal)) {
-        if (this.isBack(ordinal, now)) this.unreachable.delete(ordinal);
-      } else if (this.isLost(member, links, now)) this.unreachable.add(ordinal);
+        if (this.isBack(ordinal, facts, now)) this.unreachable.delete(ordinal);
+      } else if (this.isLost(member, facts, now)) this.unreachable.add(ordinal);
     }
   }
 
@@ -169,7 +198,7 @@ export class Reachability {
   /** Unreachable servers that hold no data and are to get none. Nothing is lost without them. */
   get lostAndEmpty(): Ordinal[] {
     if (this.unreachable.size === 0) return [];
-    const wanted = this.inRows();
+    const wanted = this.draft.holders();
     return Array.from(this.unreachable).filter((server) => !wanted.has(server));
   }
 
@@ -182,7 +211,7 @@ export class Reachability {
       return isOpen && now - contact.sinceMs < FIRST_CONNECTION_MS && this.isAlive(ordinal, now);
     });
     if (open.length === 0) return false;
-    const wanted = this.inRows();
+    const wanted = this.draft.holders();
     return open.some(({ ordinal }) => !wanted.has(ordinal));
   }
 
@@ -270,59 +299,57 @@ export class Reachability {
     return [...servers, ...links];
   }
 
-  /** True when a server that could be reached becomes unreachable. */
-  private isLost({ ordinal, drained }: Member, links: BrokenLinks, now: number): boolean {
-    if (!this.isFailing(ordinal, now)) return false;
-    if (this.contactOf(ordinal, now).hasBadCertificate) return !this.isBlind(ordinal, now);
-    if (!this.inRows().has(ordinal)) return !drained && !this.isBlind(ordinal, now);
-    const peers = this.peersOf(ordinal, now);
-    return peers.length > 0 && peers.every((peer) => links.has(ordinal, peer));
+  /** True when a server to which connections fail becomes unreachable. */
+  private isLost({ ordinal, drained }: Member, facts: Facts, now: number): boolean {
+    if (this.contactOf(ordinal, now).hasBadCertificate) return !facts.isBlind(ordinal);
+    const peers = facts.peersOf(ordinal);
+    if (peers === undefined) return !drained && !facts.isBlind(ordinal);
+    return peers.length > 0 && peers.every((peer) => facts.links.has(ordinal, peer));
   }
 
   /** True when an unreachable server can be reached, is missed by no peer, or is silent itself. */
-  private isBack(server: Ordinal, now: number): boolean {
+  private isBack(server: Ordinal, facts: Facts, now: number): boolean {
     const { failingMs, silenceMs, hasBadCertificate } = this.contactOf(server, now);
     if (failingMs === Infinity || !this.isAlive(server, now)) return true;
-    if (hasBadCertificate) return this.isBlind(server, now);
-    if (!this.inRows().has(server)) return this.isBlind(server, now);
+    const peers = facts.peersOf(server);
+    if (hasBadCertificate || peers === undefined) return facts.isBlind(server);
     // Peers report silence after two leases, which count from when they became peers.
     const quietMs = 4 * this.draft.parameters.leaseMs + this.settings.downAfterMs;
-    return now - silenceMs >= quietMs && this.peersOf(server, now).length > 0;
+    return now - silenceMs >= quietMs && peers.length > 0;
   }
 
   /** True when attempts to connect have failed for `believedMs`, but heartbeats arrive. */
   isFailing(server: Ordinal, now: number): boolean {
-    const { failingMs = Infinity } = this.contacts.get(server) ?? {};
+    const failingMs = this.contacts.get(server)?.failingMs ?? Infinity;
+    if (failingMs === Infinity) return false;
     const believedMs = this.believedMs + this.strain.extraMs(server, now);
     return now - failingMs >= believedMs && this.isAlive(server, now);
   }
 
-  /** True when the view leader reaches no other server either, which says nothing of `server`. */
-  private isBlind(server: Ordinal, now: number): boolean {
-    if (!this.draft.isFounded) return false;
-    const others = Array.from(this.contacts.keys()).filter(
-      (other) => other !== server && this.isAlive(other, now),
-    );
-    return others.length > 0 && others.every((other) => this.isFailing(other, now));
-  }
-
-  /** Live servers that exchange beacons with `server`: its primaries, secondaries and learners. */
-  private peersOf(server: Ordinal, now: number): Ordinal[] {
-    const peers = new Set<Ordinal>();
-    for (const { replicas, target } of this.draft.rows()) {
-      const [primary] = replicas;
-      if (primary === server) for (const other of [...replicas, ...target]) peers.add(other);
-      else if (primary !== undefined && [...replicas, ...target].includes(server)) {
-        peers.add(primary);
+  /** Collects the facts once for all servers, because connections to all of them may fail. */
+  private factsAt(now: number): Facts {
+    const { draft } = this;
+    const live = new Set(Array.from(this.contacts.keys()).filter((one) => this.isAlive(one, now)));
+    const reached = Array.from(live).filter((one) => !this.isFailing(one, now));
+    const peers = new Map<Ordinal, Set<Ordinal>>();
+    for (const { replicas, target } of draft.rows()) {
+      const [primary = NOBODY] = replicas;
+      for (const other of [...replicas, ...target]) {
+        getOrAdd(peers, other, () => new Set()).add(primary);
+        peers.get(primary)!.add(other);
       }
     }
-    peers.delete(server);
-    return Array.from(peers).filter((peer) => this.isAlive(peer, now));
-  }
-
-  /** Servers that hold a bucket, or should. */
-  private inRows(): Set<Ordinal> {
-    return new Set(this.draft.rows().flatMap(({ replicas, target }) => [...replicas, ...target]));
+    return {
+      links: this.brokenLinks(now),
+      isBlind: (server) =>
+        draft.isFounded &&
+        live.size > (live.has(server) ? 1 : 0) &&
+        reached.every((other) => other === server),
+      peersOf: (server) => {
+        const all = peers.get(server);
+        return all && Array.from(all).filter((peer) => peer !== server && live.has(peer));
+      },
+    };
   }
 
   private contactOf(server: Ordinal, now: number): Contact {
@@ -349,7 +376,7 @@ const RENEW =
   'renew its certificate (`kvs-client cert create-node --force --certs-dir DIR`) and copy it there';
 const REMEDY = 'check its --advertise and --listen, and firewalls';
 
-function pauseOf({ isReached, failingMs, silenceMs, endedMs }: Contact): number {
+function pauseOf({ isReached, failingMs, silenceMs, endedMs }: Contact, calmMs: number): number {
   if (!isReached || failingMs < Infinity) return PAUSE_MS.failing;
-  return silenceMs > endedMs ? PAUSE_MS.silent : PAUSE_MS.others;
+  return silenceMs > endedMs ? PAUSE_MS.silent : calmMs;
 }

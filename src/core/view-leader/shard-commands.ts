@@ -248,10 +248,9 @@ export function mayChangeShard({ state, pinned }: Pick<Member, 'state' | 'pinned
 
 /** The members of a view by shard, from shard 1 on. */
 export function shardMembers(members: Iterable<Member>, shardCount: number): Member[][] {
-  const all = Array.from(members);
-  return Array.from({ length: shardCount }, (_, at) =>
-    candidates(all).filter(({ shard }) => shard === at + 1),
-  );
+  const shards = Array.from({ length: shardCount }, (): Member[] => []);
+  for (const member of candidates(Array.from(members))) shards[member.shard - 1]?.push(member);
+  return shards;
 }
 
 /**

@@ -18,6 +18,7 @@ import { sizeText } from '../common/size-text.js';
 import type { NamespaceSize } from '../protocol/namespace-sizes.js';
 import { namespaceNamed } from '../view/namespace.js';
 import { poolsOf } from '../view/key-location.js';
+import { rowsWith } from '../view/neighbours.js';
 import { otherSecondaries } from '../view/ok-to-stop.js';
 import { tidied } from '../view/replica-set-changes.js';
 import {
@@ -333,12 +334,12 @@ function storageWarnings(view: View, { reports }: StatusInputs): string[] {
 }
 
 function memberStatuses({ view, isUp }: Account, inputs: StatusInputs): MemberStatus[] {
-  const logs = Array.from(view.logs.values());
   const { reports, silentMs, isUnreachable, isLive, change } = inputs;
-  const vectors = change.vectors(reports);
+  const vectors = new Map([...change.vectors(reports)].filter(([, { length }]) => length > 0));
   return Array.from(view.members.values(), (member) => {
     const { ordinal, state } = member;
     const report = state === MemberState.Up ? reports.get(ordinal) : undefined;
+    const logs = rowsWith(view, ordinal);
     return {
       member,
       buckets: bucketsIn(logs.filter(({ replicas }) => replicas.includes(ordinal))),
@@ -368,10 +369,10 @@ function memberStatuses({ view, isUp }: Account, inputs: StatusInputs): MemberSt
  * Returns the records of the buckets of which a server is the primary. The sums that servers report
  * are of different epochs, so during a move they may count a bucket twice.
  */
-function recordsLedBy(server: Ordinal, { rows }: View, { census }: StatusInputs): number {
-  return rows.reduce((sum, { replicas }, bucket) => {
-    return replicas[0] === server ? sum + (census.get(bucket)?.records ?? 0) : sum;
-  }, 0);
+function recordsLedBy(server: Ordinal, view: View, { census }: StatusInputs): number {
+  return rowsWith(view, server)
+    .flatMap(({ replicas, buckets }) => (replicas[0] === server ? buckets : []))
+    .reduce((sum, bucket) => sum + (census.get(bucket)?.records ?? 0), 0);
 }
 
 /** True until all copies that are not wanted are dropped, and the servers have reported that. */

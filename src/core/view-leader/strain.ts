@@ -40,7 +40,7 @@ export class Strain {
 
   /** Call at each tick, with the servers that are up. */
   tick(up: readonly Ordinal[], now: number): void {
-    const sums = up.map((server) => this.sumOf(server, now)).toSorted((a, b) => a - b);
+    const sums = Float64Array.from(up.map((server) => this.sumOf(server, now))).toSorted();
     this.commonMs = sums[Math.floor((sums.length - 1) / 2)] ?? 0;
   }
 
@@ -61,7 +61,7 @@ export class Strain {
 
   private sumOf(server: Ordinal, now: number): number {
     const sum = this.sums.get(server);
-    return sum === undefined ? 0 : sum.ms / 2 ** ((now - sum.atMs) / HALF_LIFE_MS);
+    return sum === undefined || sum.ms === 0 ? 0 : sum.ms / 2 ** ((now - sum.atMs) / HALF_LIFE_MS);
   }
 }
 

@@ -103,6 +103,8 @@ export class ViewLeader {
   outerUsages: () => readonly Usage[] = () => [];
   /** Set it to report where the live view leaders run, this one included. */
   viewLeaders: () => readonly FailureDomains[] = () => [];
+  /** Set it to report for how long this process has had unread input without a break, ms. */
+  backlogMs: () => number = () => 0;
   private readonly draft: NextView;
   private readonly detector: FailureDetector;
   private readonly deaths: Deaths;
@@ -207,7 +209,7 @@ export class ViewLeader {
     for (const { ordinal, state } of view.members.values()) {
       if (isTakeover) this.detector.expectAtOnce(ordinal, state === MemberState.Down, now);
       else this.detector.expect(ordinal, state === MemberState.Down, now);
-      this.deaths.suspect(ordinal, false);
+      this.deaths.suspect(ordinal, false, now);
     }
     if (recovered === null) return;
     // Resumes a plan that was due when the former process ended, but not one that was taken back.
@@ -306,7 +308,7 @@ export class ViewLeader {
   onStreamEnded(server: Ordinal, now: number): void {
     this.hungUp.add(server);
     // A port that refused connections while heartbeats arrived proves nothing.
-    if (!this.reachability.isFailing(server, now)) this.deaths.suspect(server, true);
+    if (!this.reachability.isFailing(server, now)) this.deaths.suspect(server, true, now);
   }
 
   /**
@@ -513,9 +515,8 @@ export class ViewLeader {
     if (notice !== '') outbox.send(from, { type: 'notice', message: notice });
     // Replicas that are down may have stayed only until this one was verified.
     const isNews = before?.epoch !== beat.epoch;
-    if (isNews || this.isSettling || before.unverified.length !== beat.unverified.length) {
-      this.takeOutDown();
-    }
+    if (this.isSettling) this.takeOutDown();
+    else if (isNews || before.unverified.length !== beat.unverified.length) this.takeOutDown(from);
     if (this.seals.onHeartbeat(from, beat)) this.settleRows();
     for (const log of beat.unverified) this.recoverWithLearner(log, from, now);
     if (this.remaining.delete(from) && this.brake === '') this.settleLinks(now, from);
@@ -634,7 +635,10 @@ export class ViewLeader {
       draft.markFault();
     }
     const inState = (state: MemberState): Ordinal[] =>
-      draft.members().flatMap((member) => (member.state === state ? [member.ordinal] : []));
+      draft
+        .members()
+        .filter((member) => member.state === state)
+        .map(({ ordinal }) => ordinal);
     const dead = this.deaths.dead(now);
     const { down, replaced, brake } = this.detector.look(
       inState(MemberState.Up),
@@ -645,6 +649,7 @@ export class ViewLeader {
         holders: () => this.draft.holders(),
         isMissed: (server) => reachability.missing(server).some((one) => this.isLive(one)),
         isHeldBack: (server) => this.slow.isOut(server),
+        backlogMs: this.backlogMs(),
       },
     );
     this.brake = brake;
@@ -803,10 +808,11 @@ export class ViewLeader {
     if (this.change.missing() > 0) this.change.repair();
   }
 
-  /** Takes servers that are down out of the replica sets. */
-  private takeOutDown(): void {
+  /** Takes servers that are down out of the replica sets: of all, or those with `replica`. */
+  private takeOutDown(replica = NOBODY): void {
     this.isSettling = false;
     for (const row of this.draft.rows()) {
+      if (replica !== NOBODY && !row.replicas.includes(replica)) continue;
       const change = this.shrunk(row, withoutDown(row, this.draft.isUp));
       if (change === null) continue;
       if (this.seals.isSettling(row, change, this.flushedMs)) this.isSettling = true;

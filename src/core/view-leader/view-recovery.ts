@@ -3,7 +3,7 @@ import { EPOCHS_SKIPPED } from '../view/later-view.js';
 import type { Ordinal } from '../common/ids.js';
 import { FIRST_ORDERED, Mode, MOST_NAMESPACES } from '../view/namespace.js';
 import { mayResume, withoutSeal } from '../view/seals.js';
-import { isGivenUp, MemberState, protocolOf, tableOf, type View } from '../view/view.js';
+import { isGivenUp, type Member, MemberState, protocolOf, tableOf, type View } from '../view/view.js';
 
 /** Namespace numbers of each kind that a recovery leaves unused. */
 const NUMBERS_SKIPPED = 256;
@@ -27,6 +27,8 @@ export interface Offer {
  */
 export class ViewRecovery {
   private newest: View | null = null;
+  /** The members of that view. */
+  private byId = new Map<string, Member>();
   private readonly heard = new Set<string>();
 
   constructor(
@@ -45,7 +47,9 @@ export class ViewRecovery {
     const problem = protocolProblem('its view', protocolOf(view), BUILD);
     if (problem !== null) return problem.text;
     this.heard.add(id);
-    if (view.epoch > (this.newest?.epoch ?? -1)) this.newest = view;
+    if (view.epoch <= (this.newest?.epoch ?? -1)) return '';
+    this.newest = view;
+    this.byId = new Map(Array.from(view.members.values(), (member) => [member.id, member]));
     return '';
   }
 
@@ -66,7 +70,7 @@ export class ViewRecovery {
 
   /** Names a server by its number and address if the newest view has it, and by its id. */
   nameOf(id: string): string {
-    const known = Array.from(this.newest?.members.values() ?? []).find((one) => one.id === id);
+    const known = this.byId.get(id);
     return known ? `server ${known.ordinal} (${known.address}, id ${id})` : `server ${id}`;
   }
 
