@@ -6,6 +6,8 @@ export const FAULTS = {
   burst: ['pause'],
   backlog: [],
   idle: ['busy process'],
+  fleet: ['kill of the view leader'],
+  crowd: ['kill of a server'],
   stall: ['kill', 'stall'],
   kill: ['kill of a server', 'kill of the view leader'],
   disk: ['old disk', 'power cut'],

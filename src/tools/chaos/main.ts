@@ -21,6 +21,7 @@ import { mostGone, SERVERS } from './gone.js';
 import { grow, type GrowthOptions, SHRINK, STEPS } from './growth.js';
 import { idleBesideBusy } from './idle.js';
 import { Islands } from './islands.js';
+import { joinBesideCrowd, restartWithFleet } from './large-cluster.js';
 import { mixedLoad, type MixedOptions } from './mixed/run.js';
 import { killMovers, MOVE_OPTIONS } from './moves.js';
 import { oldDisks } from './old-disks.js';
@@ -109,6 +110,24 @@ program
   .action(({ seconds }: { seconds: number }) =>
     run((cluster) => idleBesideBusy(cluster, seconds, say)),
   );
+program
+  .command('fleet')
+  .description('the view leader of many stand-ins for servers restarts; none may be down')
+  .option('--servers <n>', 'how many', Number, 1000)
+  .action(({ servers }: { servers: number }) =>
+    run((cluster) => restartWithFleet(cluster, servers, say)),
+  );
+program
+  .command('crowd')
+  .description('clients fill the port of the view leader; servers and status must get in')
+  .option('--clients <n>', 'how many', Number, 12_000)
+  .option('--files <n>', 'limit of open files of the daemons; default: that of this process')
+  .option('--tls', 'the cluster has certificates', false)
+  .action(({ clients, files, tls }: { clients: number; files?: string; tls: boolean }) => {
+    const limited = ['sh', '-c', 'ulimit -n "$0" && exec "$@"'];
+    const place = () => ({ prefix: files ? [...limited, files] : [], host: '127.0.0.1' });
+    return run((cluster) => joinBesideCrowd(cluster, clients, say), [], place, tls);
+  });
 program
   .command('stall')
   .description('kill -9 of servers while all processes often stand still for half a second')
