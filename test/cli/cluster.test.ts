@@ -56,7 +56,14 @@ const view: View = {
 };
 
 const work = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
-const disk = { dataBytes: 8192, logBytes: 5 * 2 ** 20, freeBytes: 2 ** 34 };
+const disk = {
+  dataBytes: 8192,
+  logBytes: 5 * 2 ** 20,
+  reserveBytes: 0,
+  freeBytes: 2 ** 34,
+  minFreeBytes: 2 ** 28,
+  fileSystem: '',
+};
 const held = {
   disk,
   buckets: 2,

@@ -12,6 +12,7 @@ import { compactRows, removeReplacedTables, tableBytesOf } from '../../src/stora
 import { FIRST_KEY, LAST_KEY, recordKey } from '../../src/storage/engine/rows.js';
 import { bytesIn } from '../../src/storage/disk-space.js';
 import { Reclaimer } from '../../src/storage/reclaimer.js';
+import { Reserve } from '../../src/storage/reserve.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage, type Storage } from '../../src/storage/storage.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { logged, meta, noFatal, temporaryDirectory, view } from './support.js';
@@ -158,7 +159,12 @@ test('garbage that stays on a short disk is compacted thoroughly, at growing int
     recordBytes: 0,
     compact,
   };
-  const reclaimer = new Reclaimer(engine as unknown as Engine, await temporaryDirectory());
+  const directory = await temporaryDirectory();
+  const reclaimer = new Reclaimer(
+    engine as unknown as Engine,
+    directory,
+    new Reserve(directory, 0),
+  );
   let nowMs = 0;
   const clock = jest.spyOn(performance, 'now').mockImplementation(() => nowMs);
   reclaimer.start();

@@ -17,6 +17,8 @@ interface SealContext {
 
 /** Stores the seals of logs, and gives a sealed log to a complete copy: see `view/seals.ts`. */
 export class SealedLogs {
+  private sealed = { epoch: -1, rows: [] as readonly LogRow[] };
+
   constructor(
     private readonly draft: NextView,
     private readonly leader: SealContext,
@@ -51,9 +53,9 @@ export class SealedLogs {
     for (const seal of beat.seals) this.store(from, beat, seal);
     if (beat.leaving) return false;
     let isResumed = false;
-    for (const row of this.draft.view.logs.values()) {
+    for (const row of this.sealedRows()) {
       // A change of the row may make the server cut its log, so the report must be of this one.
-      if (row.seal === undefined || this.draft.row(row.log) !== row) continue;
+      if (this.draft.row(row.log) !== row) continue;
       if (beat.epoch < this.draft.epochOf(row.log)) continue;
       const copy = beat.copies.find(({ log }) => log === row.log);
       if (row.replicas.includes(from) && beat.hasCompared(row.log, row.epoch)) this.unseal(row);
@@ -63,6 +65,15 @@ export class SealedLogs {
       }
     }
     return isResumed;
+  }
+
+  /** Each heartbeat needs them, so they are collected once for each view. */
+  private sealedRows(): readonly LogRow[] {
+    const { epoch, logs } = this.draft.view;
+    if (this.sealed.epoch !== epoch) {
+      this.sealed = { epoch, rows: Array.from(logs.values()).filter(({ seal }) => seal) };
+    }
+    return this.sealed.rows;
   }
 
   private store(from: Ordinal, beat: Heartbeat, seal: Seal): void {

@@ -3,7 +3,14 @@ import { EPOCHS_SKIPPED } from '../view/later-view.js';
 import type { Ordinal } from '../common/ids.js';
 import { FIRST_ORDERED, Mode, MOST_NAMESPACES } from '../view/namespace.js';
 import { mayResume, withoutSeal } from '../view/seals.js';
-import { isGivenUp, type Member, MemberState, protocolOf, tableOf, type View } from '../view/view.js';
+import {
+  isGivenUp,
+  type Member,
+  MemberState,
+  protocolOf,
+  tableOf,
+  type View,
+} from '../view/view.js';
 
 /** Namespace numbers of each kind that a recovery leaves unused. */
 const NUMBERS_SKIPPED = 256;
