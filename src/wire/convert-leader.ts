@@ -1,6 +1,6 @@
 import { Heartbeat, type LeaderMessage } from '../core/protocol/messages.js';
 import { required } from './binary.js';
-import { sealFromWire, sealToWire } from './convert-view.js';
+import { sealToWire } from './convert-view.js';
 import type { HeartbeatRequest } from './gen/kvs/v1/leader.js';
 
 export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
@@ -48,6 +48,5 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
   if ($case === 'reconfigure') return { type: $case, ...value };
   const { repairing: isRepairing, full: isFull, tight: isTight, busy: isBusy, ...same } = value;
   const { disk = null, stall = null } = value;
-  const seals = value.seals.map(sealFromWire);
-  return Heartbeat.of({ ...same, isRepairing, isFull, isTight, isBusy, disk, stall, seals });
+  return Heartbeat.of({ ...same, isRepairing, isFull, isTight, isBusy, disk, stall });
 }

@@ -30,11 +30,7 @@ export function memberFromWire(member: wire.Member): Member {
 }
 
 export function sealToWire(seal: Seal): wire.Seal {
-  return { ...seal, mates: [...seal.mates], empty: seal.empty };
-}
-
-export function sealFromWire({ empty, ...seal }: wire.Seal): Seal {
-  return { ...seal, ...(empty && { empty }) };
+  return { ...seal, mates: [...seal.mates], empties: [...seal.empties] };
 }
 
 function rowToWire({ seal, ...row }: LogRow): wire.LogRow {
@@ -51,7 +47,7 @@ function rowFromWire({ seal, ...row }: wire.LogRow): LogRow {
     throw new WireError(`log ${row.log} names a server twice`);
   }
   const ending = row.ending.length === 0 ? null : row.ending;
-  return { ...row, ending, ...(seal && { seal: sealFromWire(seal) }) };
+  return { ...row, ending, ...(seal && { seal }) };
 }
 
 /** Enters rows into a table. Throws WireError if a bucket has no log, or a row names no server. */

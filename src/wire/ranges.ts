@@ -8,6 +8,7 @@ import { Code } from '../core/common/codes.js';
 import { MOST_USAGES } from '../core/common/shares.js';
 import { LAUNCH_LIMITS } from '../core/view/launch.js';
 import { WEIGHTS } from '../core/view-leader/registration.js';
+import { MOST_EMPTIES } from '../core/view/seals.js';
 import { MOST_SLOW_AFTER_MS, MOST_STRIKES } from '../core/view/slow-members.js';
 import type { ENUMS, FIELDS, REQUESTS } from './gen/fields.js';
 import {
@@ -179,7 +180,7 @@ const VIEW = {
     before: SERVERS,
     ending: many(MOST_BUCKETS),
   },
-  Seal: { log: LOG, last: NUMBER, ballot: NUMBER, mates: SERVERS },
+  Seal: { log: LOG, last: NUMBER, ballot: NUMBER, empties: many(MOST_EMPTIES), mates: SERVERS },
   EmptyEntry: { previousBallot: NUMBER, version: NUMBER, atMs: NUMBER },
   EndingLog: { log: LOG, buckets: many(MOST_BUCKETS, BUCKET), target: SERVERS },
   ViewChange: {

@@ -178,17 +178,16 @@ const parameters = fc.record({
   slowAfterMs: small,
   rebalancePaused: fc.boolean(),
 });
-export const seal = fc.record(
-  {
-    log,
-    last: whole,
-    ballot: whole,
-    mates: fc.uniqueArray(server, { maxLength: 2 }),
-    resumed: fc.boolean(),
-    empty: fc.record({ previousBallot: whole, version: whole, atMs: whole }),
-  },
-  { requiredKeys: ['log', 'last', 'ballot', 'mates', 'resumed'] },
-);
+export const seal = fc.record({
+  log,
+  last: whole,
+  ballot: whole,
+  mates: fc.uniqueArray(server, { maxLength: 2 }),
+  resumed: fc.boolean(),
+  empties: fc.array(fc.record({ previousBallot: whole, version: whole, atMs: whole }), {
+    maxLength: 3,
+  }),
+});
 const unsealedRow = fc.record({
   log,
   buckets: some(small),

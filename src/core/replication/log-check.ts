@@ -266,21 +266,24 @@ export class LogCheck {
   }
 }
 
-function entriesToResume(state: ReplicaState, { seal }: LogRow): 0 | 1 | null {
+function entriesToResume(state: ReplicaState, { seal }: LogRow): number | null {
   if (seal?.resumed !== true || state.isPartial) return null;
   return entriesToSeal(seal, state.last, state.newestBallot);
 }
 
 /**
- * Appends the empty entry that the last primary has committed alone. Watches may have it as their
+ * Appends the empty entries that the last primary has committed alone. Watches may have one as their
  * position, and that server then catches up without a snapshot. Call before the log is led.
  */
 export function completeSealed(state: ReplicaState, row: LogRow, host: Environment): void {
-  if (entriesToResume(state, row) !== 1) return;
-  const { last: sequence, ballot, empty } = row.seal!;
-  const { version, atMs } = empty!;
-  const entry = Entry.of({ kind: EntryKind.Begin, sequence, ballot, version, atMs });
-  logRun(state, EntryRun.of([entry]), host);
+  const missing = entriesToResume(state, row) ?? 0;
+  const empties = missing > 0 ? row.seal!.empties.slice(-missing) : [];
+  for (const [at, { version, atMs }] of empties.entries()) {
+    const ballot = empties[at + 1]?.previousBallot ?? row.seal!.ballot;
+    const sequence = state.last + 1;
+    const entry = Entry.of({ kind: EntryKind.Begin, sequence, ballot, version, atMs });
+    logRun(state, EntryRun.of([entry]), host);
+  }
 }
 
 /** True while a restarted server gives the view leader and its peers time to send a newer view. */

@@ -28,7 +28,7 @@ import { LOST_REQUESTS } from '../protocol/request-results.js';
 import { versionAfterLoss } from '../common/version-floor.js';
 import type { LogOperations } from './log-operations.js';
 import { follows } from '../view/log-layout.js';
-import { fallsBelowFloor, SETTLE_MS } from '../view/seals.js';
+import { fallsBelowFloor, MOST_EMPTIES, SETTLE_MS } from '../view/seals.js';
 import { type LogRow, isUp, learnersOf, type Seal } from '../view/view.js';
 
 const MESSAGE_ENTRIES = 1024;
@@ -71,8 +71,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   private timedMs = 0;
   /** Since when the set is about to fall below its floor, monotonic ms; null if it is not. */
   private shrinkingMs: number | null = null;
-  /** The last empty entry that this primary has logged. */
-  private lastEmpty: { readonly sequence: Sequence; readonly entry: Seal['empty'] } | null = null;
+  /** The last consecutive empty entries, and the sequence of the newest one. */
+  private lastEmpties: Pick<Seal, 'last' | 'empties'> = { last: 0, empties: [] };
   private begun = false;
   private isOver = false;
   /** True while the role gets ticks. `Replicas` sets it. */
@@ -101,6 +101,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.serving = makeOperations(this);
     this.catchUp = new CatchUpSender(this, host);
     this.inherited = endOf(state);
+    if (row.seal?.last === state.last && row.seal.ballot === state.newestBallot) {
+      this.lastEmpties = row.seal;
+    }
     this.settleThrough = this.logBegin();
     this.follow(row);
     this.confirmDurable();
@@ -190,8 +193,11 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   seal(mates: readonly Ordinal[]): Seal {
     assert(this.begun, 'a log is sealed only when no former primary can hold a lease');
     const { id: log, last, newestBallot: ballot } = this.state;
-    const empty = this.lastEmpty?.sequence === last ? this.lastEmpty.entry : undefined;
-    return { log, last, ballot, mates, resumed: false, ...(empty && { empty }) };
+    return { log, last, ballot, empties: this.emptiesAtEnd, mates, resumed: false };
+  }
+
+  private get emptiesAtEnd(): Seal['empties'] {
+    return this.lastEmpties.last === this.state.last ? this.lastEmpties.empties : [];
   }
 
   /** True when the log is to end. It takes no new distributed commits. */
@@ -291,9 +297,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const { state } = this;
     if (state.ended) return;
     const previousBallot = state.newestBallot;
+    const earlier = this.emptiesAtEnd.slice(1 - MOST_EMPTIES);
     this.serving.note(EntryKind.Begin, version);
     const { sequence, atMs } = state.prepared.get(state.last)!;
-    this.lastEmpty = { sequence, entry: { previousBallot, version, atMs } };
+    this.lastEmpties = { last: sequence, empties: [...earlier, { previousBallot, version, atMs }] };
   }
 
   /**

@@ -359,8 +359,10 @@ export class Replicas {
 
   private noteMates(row: LogRow | undefined): void {
     const replica = row && this.byLog.get(row.log);
-    if (replica === undefined || row!.replicas.length < 2) return;
-    replica.mates = row!.replicas.filter((server) => server !== this.host.self);
+    if (replica === undefined) return;
+    const servers = new Set([...row!.replicas, ...(row!.seal?.mates ?? [])]);
+    servers.delete(this.host.self);
+    if (servers.size > 0) replica.mates = Array.from(servers);
   }
 
   /**

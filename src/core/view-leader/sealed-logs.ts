@@ -37,14 +37,16 @@ export class SealedLogs {
   }
 
   /**
-   * Removes the seals of the logs that can serve again with this server. A single replica serves
+   * Ends the seals of the logs that can serve again with this server. A single replica serves
    * only after the answer to its registration, so no other server resumes its log meanwhile (V2).
+   * It resumes the log itself, because the seal spares it the comparison with absent learners.
    */
   onRegistered(server: Ordinal): void {
     const { draft } = this;
     for (const row of draft.rows()) {
       if (row.seal?.resumed !== false || !row.replicas.includes(server)) continue;
-      if (row.replicas.every((one) => one === server || draft.isUp(one))) this.unseal(row);
+      if (row.replicas.length === 1) draft.setSeal(row, { ...row.seal, resumed: true }, '');
+      else if (row.replicas.every((one) => one === server || draft.isUp(one))) this.unseal(row);
     }
   }
 

@@ -8,6 +8,8 @@ import type { LogRow, Seal } from './view.js';
 
 /** Longest wait for the replicas of a log to become equal when one of them stops, ms. */
 export const SETTLE_MS = 1000;
+/** Most empty entries in a seal. Each start of a single replica adds one. */
+export const MOST_EMPTIES = 16;
 
 type IsUp = (server: Ordinal) => boolean;
 
@@ -27,9 +29,11 @@ export function needsSeal({ replicas, floor, ending, seal }: LogRow, isUp: IsUp)
 }
 
 /** Returns the number of entries that a copy with this end lacks; null if it is not eligible. */
-export function entriesToSeal(seal: Seal, last: Sequence, ballot: Ballot): 0 | 1 | null {
-  if (last === seal.last && ballot === seal.ballot) return 0;
-  return last > 0 && last === seal.last - 1 && ballot === seal.empty?.previousBallot ? 1 : null;
+export function entriesToSeal(seal: Seal, last: Sequence, ballot: Ballot): number | null {
+  const missing = seal.last - last;
+  if (missing === 0) return ballot === seal.ballot ? 0 : null;
+  const next = seal.empties[seal.empties.length - missing];
+  return last > 0 && ballot === next?.previousBallot ? missing : null;
 }
 
 /**

@@ -41,14 +41,19 @@ export interface Seal {
   /** Sequence and ballot of the last entry. */
   readonly last: Sequence;
   readonly ballot: Ballot;
-  /** Set if that is an empty Begin entry. A copy that lacks only this entry appends it. */
-  readonly empty?:
-    | { readonly previousBallot: Ballot; readonly version: Version; readonly atMs: number }
-    | undefined;
+  /** The empty entries at the end, oldest first. A copy that lacks only these appends them. */
+  readonly empties: readonly EmptyEntry[];
   /** The other servers of the last replica set that had several. Only messages use them. */
   readonly mates: readonly Ordinal[];
-  /** True when the log was given to a server with a complete copy, which may serve by now. */
+  /** True when the only replica may serve by now: it was given the log, or it has returned. */
   readonly resumed: boolean;
+}
+
+/** A Begin entry that changes only the clock and the version, with the ballot before it. */
+export interface EmptyEntry {
+  readonly previousBallot: Ballot;
+  readonly version: Version;
+  readonly atMs: number;
 }
 
 /** A log whose buckets the view has given to other logs, with the target that it had last. */

@@ -548,7 +548,7 @@ class Run {
     await world.clock.pass(REST_MS);
   }
 
-  /** D6: checks that the other servers have every key when the one stopped last stays away. */
+  /** D6: checks that the other servers have every key when one stays away after a planned stop. */
   private async afterPlannedStop(faults: Faults): Promise<void> {
     const { world, play } = this;
     const random = this.random.fork('planned stop');

@@ -6,7 +6,7 @@ import { SETTLE_MS } from '../../../src/core/view/seals.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';
 
 const END = { last: 10, ballot: 7 };
-const EMPTY = { previousBallot: 5, version: 0, atMs: 0 };
+const EMPTIES = [4, 5].map((previousBallot) => ({ previousBallot, version: 0, atMs: 0 }));
 
 /** Lets servers say that they stop, until the view leader has reacted. */
 function leave(harness: LeaderHarness, ...servers: number[]): void {
@@ -21,7 +21,7 @@ function leave(harness: LeaderHarness, ...servers: number[]): void {
 function stopped(harness: LeaderHarness, groups: number[][]): LeaderHarness {
   for (const group of groups) leave(harness, ...group);
   for (const { log, replicas } of harness.logs()) {
-    const seal = { log, ...END, empty: EMPTY, mates: [2], resumed: false };
+    const seal = { log, ...END, empties: EMPTIES, mates: [2], resumed: false };
     harness.seals.set(replicas[0]!, [...(harness.seals.get(replicas[0]!) ?? []), seal]);
   }
   leave(harness, ...groups.at(-1)!);
@@ -50,7 +50,9 @@ describe('after servers were stopped one by one', () => {
   test.each([
     ['with the same end', END, '2'],
     ['that lacks only the empty last entry', { last: 9, ballot: 5 }, '2'],
-    ['that lacks a write', { last: 8, ballot: 5 }, '3'],
+    ['that lacks both empty entries', { last: 8, ballot: 4 }, '2'],
+    ['with another entry before the empty ones', { last: 8, ballot: 5 }, '3'],
+    ['that lacks a write', { last: 7, ballot: 4 }, '3'],
     ['with another entry', { last: 10, ballot: 5 }, '3'],
     ['with a further entry', { last: 11, ballot: 7 }, '3'],
   ])('a new view leader that gets a copy %s (%j) leaves the log to server %s', (_, end, set) => {
@@ -67,6 +69,16 @@ describe('after servers were stopped one by one', () => {
     start(harness, 2);
     harness.pass(2 * ABSENT_MS);
     expect(setsOf(harness)).toEqual(['3']);
+  });
+
+  test('the last replica keeps the seal as proof of its log until it has compared that', () => {
+    const harness = inTurn();
+    const seals = (): unknown[] => harness.logs().map(({ seal }) => seal?.resumed);
+    start(harness, 3);
+    expect(new Set(seals())).toEqual(new Set([true]));
+    harness.unverified.set(3, []);
+    harness.pass(200);
+    expect(new Set(seals())).toEqual(new Set([undefined]));
   });
 
   test('a seal is used once, because the server that resumed the log may serve', () => {

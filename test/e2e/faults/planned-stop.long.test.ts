@@ -1,4 +1,4 @@
-// D6 with real processes: after a planned stop, the servers serve without the one stopped last.
+// D6 with real processes: after a planned stop, any two of three servers serve.
 import { expect, jest, test } from '@jest/globals';
 
 import {
@@ -88,4 +88,32 @@ test('the last server is needed if it has written alone', async () => {
   expect(await refusal()).toMatch(/only in-sync copy .* nothing was changed; start it again; or/);
   await start(cluster.servers[2]!);
   expect((await cluster.client(['get', 'a', ...THROUGH_FAULT])).stdout.toString()).toMatch(/^1/);
+});
+
+/** Writes a key, and stops the three servers one after the other. */
+async function stoppedInTurn(): Promise<LocalCluster> {
+  const cluster = await threeServers('1h');
+  expect((await cluster.client(['set', 'a', '1'])).code).toBe(0);
+  for (const server of cluster.servers) await server.stop();
+  return cluster;
+}
+
+async function expectServing(cluster: LocalCluster): Promise<void> {
+  expect((await cluster.client(['get', 'a', ...THROUGH_FAULT])).stdout.toString()).toMatch(/^1/);
+  expect((await cluster.client(['set', 'a', '2', ...THROUGH_FAULT])).code).toBe(0);
+}
+
+test('the last server and the first one serve without the second', async () => {
+  const cluster = await stoppedInTurn();
+  await start(cluster.servers[0]!);
+  await start(cluster.servers[2]!);
+  await expectServing(cluster);
+});
+
+test('two servers serve without the last one, although it ran alone once more', async () => {
+  const cluster = await stoppedInTurn();
+  await start(cluster.servers[2]!);
+  expect((await cluster.client(['get', 'a', ...THROUGH_FAULT])).code).toBe(0);
+  await restartWithoutLast(cluster);
+  await expectServing(cluster);
 });

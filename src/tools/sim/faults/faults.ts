@@ -509,7 +509,7 @@ export class Faults {
     return fault;
   }
 
-  /** Stops all servers in turn after the healing phase, if the cluster can spare the last one. */
+  /** Stops all servers in turn after the healing phase, if the cluster can spare one. */
   async beginStopped(onBegin: () => void): Promise<LastingFault | null> {
     const { world, random, only } = this;
     if (only?.has(LASTING) === false) return null;

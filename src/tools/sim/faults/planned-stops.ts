@@ -40,9 +40,9 @@ export const stopInTurn: Injector = (world, random) => {
 };
 
 /**
- * Stops the servers of a healthy cluster cleanly, one after the other, and starts all but the last
- * one again. These must serve every key. Returns null if they could not do that after a crash of
- * that server, either; otherwise `onBegin` was called before the first stop.
+ * Stops the servers of a healthy cluster cleanly, one after the other, and starts all but one
+ * again, mostly the last. These must serve every key. Returns null if they could not do that after
+ * a crash of that server, either; otherwise `onBegin` was called before the first stop.
  */
 export async function beginPlannedStop(
   world: World,
@@ -59,8 +59,9 @@ export async function beginPlannedStop(
   for (const process of world.running) process.onPersist = null;
   onBegin();
   const hosts = shuffled(world.hosts, random);
-  const last = hosts.at(-1)!;
-  const end = (): void => last.start();
+  const choice = random.fork('absent');
+  const absent = choice.chance(0.5) ? hosts.at(-1)! : choice.pick(hosts);
+  const end = (): void => absent.start();
   let isPlanned = true;
   for (const host of hosts) {
     await clock.pass(random.pick([1, 100]));
@@ -74,14 +75,14 @@ export async function beginPlannedStop(
     clock.after(random.between(0, 300), () => leaders.restart(leader));
   }
   for (const host of hosts)
-    if (host !== last) clock.after(random.between(0, 300), () => host.start());
+    if (host !== absent) clock.after(random.between(0, 300), () => host.start());
   const what = `hosts ${hosts.map(({ node }) => node).join(', ')} stopped in turn`;
   if (!isPlanned) {
     end();
     return { what: `${what}, too slowly, so all return`, end };
   }
   world.coverage.count('fault lasting stopped');
-  return { what: `until the end: ${what}, and the last one stays away`, end };
+  return { what: `until the end: ${what}, and ${absent.node} stays away`, end };
 }
 
 /** True if the view leader no longer waits for a server, so that copies or writes have begun. */
