@@ -272,8 +272,8 @@ function entriesToResume(state: ReplicaState, { seal }: LogRow): number | null {
 }
 
 /**
- * Appends the empty entries that the last primary has committed alone. Watches may have one as their
- * position, and that server then catches up without a snapshot. Call before the log is led.
+ * Appends the empty entries that the last primary has committed alone. Watches may have one as
+ * their position, and that server then needs no snapshot. Call before the log is led.
  */
 export function completeSealed(state: ReplicaState, row: LogRow, host: Environment): void {
   const missing = entriesToResume(state, row) ?? 0;
