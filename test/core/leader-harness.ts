@@ -89,6 +89,8 @@ export class LeaderHarness implements LeaderOutbox {
   /** Sizes of buckets, and of the servers' file systems. A server with a disk reports both. */
   readonly bucketBytes = new Map<number, number>();
   readonly disks = new Map<number, { readonly sizeBytes: number; readonly name?: string }>();
+  /** False while no primary serves, so that `bucketBytes` are reported only as totals. */
+  countsBuckets = true;
   /** Buckets with damaged records on each server. */
   readonly damaged = new Map<number, number[]>();
   /** Logs that cannot begin, because a transaction in a former log is in doubt. */
@@ -208,7 +210,8 @@ export class LeaderHarness implements LeaderOutbox {
     }
     const bytes = bytesOn(server);
     const sizes = { dataBytes: bytes, logBytes: 0, reserveBytes: 0, minFreeBytes: 2 ** 28 };
-    return { census, bytes, disk: { ...sizes, freeBytes, fileSystem: name } };
+    const disk = { ...sizes, freeBytes, fileSystem: name };
+    return { census: this.countsBuckets ? census : [], bytes, disk };
   }
 
   /** Ends a process on a machine that continues to run. */

@@ -129,9 +129,15 @@ class Fitting {
 
   private addMissing(move: Move): void {
     const { bucket, kept, added } = move;
+    const takes = (server: Ordinal): boolean => this.take([server], bucket);
     while (kept.length + added.length < this.wanted[bucket]!.length) {
+      // The other newcomers may be meant to replace a holder in its failure domain (H3).
+      const newcomers = this.newcomers(move);
+      const apart = leastCrowded(this.located(newcomers), this.located([...kept, ...added]));
       const server =
-        this.newcomers(move).find((one) => this.take([one], bucket)) ?? this.takeStandIn(move);
+        apart.map(({ ordinal }) => ordinal).find(takes) ??
+        this.takeStandIn(move) ??
+        newcomers.find(takes);
       if (server === undefined) return;
       added.push(server);
     }

@@ -109,11 +109,14 @@ export class DiskBudget {
   /** Returns the part of a table for these servers that fits: see `fit`. */
   fit(wanted: PlacementTable, servers: readonly Member[], volumes = this.volumes()): Fitted {
     const spaces = new Map<Volume | undefined, FreeSpace>();
+    const { census } = this;
+    // Only a primary counts a bucket, so a new view leader may not have all sizes yet.
+    const meanBytes = census.size < this.draft.buckets ? this.meanBucketBytes() : 0;
     return fit(wanted, {
       servers: servers.map((one) => ({ ...one, isUp: one.state === MemberState.Up })),
       allowsStandIns: this.draft.parameters.policy !== 'shards',
       held: this.holders(),
-      bytesOf: this.bytesOf,
+      bytesOf: (bucket) => census.get(bucket)?.bytes ?? meanBytes,
       spaceOf: (server) => {
         const volume = volumes.get(server);
         return getOrAdd(spaces, volume, () => {
@@ -176,6 +179,20 @@ export class DiskBudget {
       return (disk.dataBytes + SMOOTHING_BYTES) / (bytes + SMOOTHING_BYTES);
     });
     return ratios.toSorted((a, b) => a - b)[ratios.length >> 1] ?? 1;
+  }
+
+  /** Returns the mean size of a bucket, from the totals of the servers. */
+  private meanBucketBytes(): number {
+    let [bytes, count] = [0, 0];
+    const reporters = new Set<Ordinal>();
+    for (const { buckets, replicas } of this.draft.rows()) {
+      for (const one of replicas.filter((server) => this.reports.has(server))) {
+        reporters.add(one);
+        count += buckets.length;
+      }
+    }
+    for (const one of reporters) bytes += this.reports.get(one)!.bytes;
+    return Math.round(bytes / Math.max(1, count));
   }
 
   private usedBytes(): Map<Ordinal, number> {

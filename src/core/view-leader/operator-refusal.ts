@@ -12,7 +12,10 @@ export interface OperatorRefusal {
 export interface Planning {
   /** Gives every bucket the servers that it should have now. */
   plan(): void;
-  /** Refuses a plan for these servers if more copies would lack space than do now (M4). */
+  /**
+   * Refuses a plan for these servers if more copies would lack space than do now, or if a server
+   * that is to leave would have to keep some (M4).
+   */
   spaceObjection(servers: readonly Member[], parameters: ViewParameters): OperatorRefusal | null;
 }
 

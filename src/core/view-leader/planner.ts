@@ -139,8 +139,12 @@ export class Planner implements Planning {
     const volumes = disks.volumes();
     if (volumes.size === 0 || !draft.isFounded) return null;
     const wanted = tableFor(servers, { parameters, namespaces: draft.namespaces }, draft.rows());
-    const { lacking } = disks.fit(wanted, servers, volumes);
-    if (lacking.replicas <= (this.partial?.planned.lacking.replicas ?? 0)) return null;
+    const { table, lacking } = disks.fit(wanted, servers, volumes);
+    const holders = new Set(table.flat());
+    for (const { ordinal } of servers) holders.delete(ordinal);
+    // Fewer servers want fewer copies, so the count alone would accept a drain that cannot finish.
+    const isStuck = draft.candidates().some(({ ordinal }) => holders.has(ordinal));
+    if (!isStuck && lacking.replicas <= (this.partial?.planned.lacking.replicas ?? 0)) return null;
     return unchanged('NO_SPACE', shortageText(lacking, volumes));
   }
 

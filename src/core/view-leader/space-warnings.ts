@@ -41,13 +41,16 @@ export function spaceReport(
   const lackingReplicas = planned?.lacking.replicas ?? 0;
   const obstacle = planned && lackingReplicas > 0 ? shortageText(planned.lacking, volumes) : '';
   const losses = obstacle === '' ? irreparableLosses(draft, disks, volumes) : [];
-  const early = earlyDisks(draft, volumes, planned?.displaced ?? null);
+  // While copies are missing, space is short everywhere, and the shares say nothing.
+  const early = earlyDisks(draft, volumes, planned && obstacle === '' ? planned.displaced : null);
   const [worst] = losses;
   const warnings = [
     obstacle && `${obstacle}; the move continues by itself once there is space`,
+    // The log identifies a warning by its first clause, and writes change which loss is the worst.
     worst === undefined
       ? ''
-      : `the loss of server ${worst[0]} could not be repaired: ${shortageText(worst[1], volumes)}`,
+      : 'the disks are too full to repair the loss of a server: ' +
+        `if server ${worst[0]} is lost, ${shortageText(worst[1], volumes)}`,
     ...early.slice(0, NAMED).map(([, text]) => text),
     ...heavyBuckets(draft, disks).slice(0, NAMED),
   ];
@@ -79,9 +82,9 @@ function irreparableLosses(
   disks: DiskBudget,
   volumes: Map<Ordinal, Volume>,
 ): [Ordinal, Shortfall][] {
-  // A shard does not rebuild the copy of a lost server.
-  if (draft.parameters.policy === 'shards' || volumes.size === 0) return [];
   const servers = draft.candidates();
+  // A shard does not rebuild the copy of a lost server.
+  if (draft.parameters.policy === 'shards' || volumes.size === 0 || servers.length < 2) return [];
   const targets = targetsIn(draft.rows());
   const loads = new Map<Ordinal, number>();
   for (const [bucket, set] of targets.entries()) {
@@ -94,7 +97,7 @@ function irreparableLosses(
   const roomiest = servers.toSorted((a, b) => spaceOf(b) - spaceOf(a) || a.ordinal - b.ordinal);
   // Each bucket has a server outside of its set among this many.
   const enough = Math.max(...poolsOf(draft).map((pool) => pool.replicaCount));
-  const ampleBytes = spaceOf(roomiest[enough] ?? roomiest.at(-1) ?? servers[0]!);
+  const ampleBytes = spaceOf(roomiest[enough] ?? roomiest.at(-1)!);
   const exposed = Array.from(loads).filter(([, bytes]) => bytes > Math.max(0, ampleBytes));
   const losses = exposed
     .toSorted(([a, ofA], [b, ofB]) => ofB - ofA || a - b)

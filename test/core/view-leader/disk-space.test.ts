@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { learnersOf, type ViewParameters } from '../../../src/core/view/view.js';
-import { founded, type LeaderHarness } from '../leader-harness.js';
+import { founded, LeaderHarness } from '../leader-harness.js';
 
 const GIB = 2 ** 30;
 const BUCKETS = 32;
@@ -81,16 +81,20 @@ describe('the loss of a server', () => {
     expect(harness.leader.status(harness.now).underReplicated).toBe(0);
   });
 
-  test('plans no more for a view leader that has restarted', () => {
-    const first = cluster([32, 32, 32, 32]);
-    lose(first, 4);
-    const harness = first.restart();
-    harness.pass(2000);
-    for (const server of [1, 2, 3]) harness.register(server);
-    withDisks(harness, [32, 32, 32]).pass(5000);
-    expect(harness.published.flatMap(({ rows }) => rows.flatMap(learnersOf))).not.toContain(1);
-    expect(harness.leader.status(harness.now).space.lackingReplicas).toBe(12);
-  });
+  test.each([true, false])(
+    'plans no more for a new view leader (buckets counted: %s)',
+    (counts) => {
+      const first = cluster([32, 32, 32, 32]);
+      lose(first, 4);
+      const harness = first.restart();
+      harness.countsBuckets = counts;
+      harness.pass(2000);
+      for (const server of [1, 2, 3]) harness.register(server);
+      withDisks(harness, [32, 32, 32]).pass(5000);
+      expect(harness.published.flatMap(({ rows }) => rows.flatMap(learnersOf))).not.toContain(1);
+      expect(harness.leader.status(harness.now).space.lackingReplicas).toBe(12);
+    },
+  );
 });
 
 describe('a command that does not fit', () => {
@@ -120,6 +124,13 @@ describe('a command that does not fit', () => {
     expect(harness.view.epoch).toBe(epoch);
     withDisks(harness, [60, 60, 60, 60]);
     expect(command(harness)).toMatchObject({ ok: true });
+  });
+
+  test('is refused although even more copies lack space already', () => {
+    const harness = cluster([28, 28, 28, 28]);
+    lose(harness, 4);
+    expect(harness.operator.drain('id 3', false)).toMatchObject({ code: 'NO_SPACE' });
+    expect(harness.operator.drain('id 4', false)).toMatchObject({ ok: true });
   });
 
   test('has a preview with the same figures, and with the sizes of the servers', () => {
@@ -152,7 +163,38 @@ describe('a command that does not fit', () => {
   });
 });
 
+test('a copy for which its server has no space goes to another one in the same zone', () => {
+  const harness = new LeaderHarness();
+  for (let one = 1; one <= 7; one += 1) harness.register(one, { zone: `zone ${one % 3}` });
+  harness.pass(1000);
+  withDisks(harness, [100, 100, 100, 100, 100, 100, 1.1 * bucketsOn(harness, 7) + 1]);
+  expect(harness.operator.drain('id 1', false)).toMatchObject({ ok: true });
+  harness.finish();
+  expect(bucketsOn(harness, 1)).toBe(0);
+  const zones = harness.view.rows.map(({ replicas }) => new Set(replicas.map((one) => one % 3)));
+  expect(zones.filter(({ size }) => size < 3)).toEqual([]);
+});
+
 describe('status', () => {
+  test('answers while the only server is too full to found the cluster', () => {
+    const harness = new LeaderHarness();
+    harness.full.add(1);
+    harness.register(1);
+    withDisks(harness, [0.1]).pass(1000);
+    expect(warnings(harness)).toContain('nearly full');
+  });
+
+  test('blames no single disk while equal disks all lack space', () => {
+    const harness = withDisks(founded(4), [27, 27, 27, 27, 27]);
+    lose(harness, 4);
+    harness.register(5);
+    harness.finish();
+    expect(harness.leader.status(harness.now).space).toMatchObject({
+      lackingReplicas: 1,
+      fillingEarly: [],
+    });
+  });
+
   test('has no warning while the disks are equal and ample', () => {
     expect(warnings(cluster([40, 40, 40, 40]))).toBe('');
     expect(warnings(cluster([38, 38, 38]))).toBe('');
@@ -161,7 +203,7 @@ describe('status', () => {
   test('warns ahead when the loss of a server could not be repaired', () => {
     const harness = cluster([32, 32, 32, 32]);
     expect(warnings(harness)).toMatch(
-      /^the loss of server 1 could not be repaired: 12 replicas .*; add a server, enlarge/,
+      /^the disks are too full to repair the loss of a server: if server 1 is lost, 12 replicas .*; add a server, enlarge/,
     );
     expect(harness.leader.status(harness.now).space.irreparable).toEqual([1, 2, 3, 4]);
   });

@@ -70,7 +70,7 @@ test('a drain and a repair that do not fit leave the cluster writable', async ()
   });
   for (const disk of disks) disk.fill(200 * MiB);
   await cluster.waitForStatus('the warning', WAIT_MS, ({ warnings }) => {
-    return warnings.some((text) => text.includes('could not be repaired'));
+    return warnings.some((text) => text.includes('too full to repair'));
   });
   const { stdout } = await cluster.client(['server', 'drain', id, '--dry-run']);
   expect(stdout.toString()).toMatch(/^warning +\d+ replicas .* do not fit on the disks/m);
