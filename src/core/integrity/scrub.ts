@@ -284,11 +284,11 @@ export class Scrub {
       if (part.type !== 'digested') report({ digest: '', end });
       else report({ digest: isCausal ? '' : part.digests.join(' '), end: part.end });
     });
-    const limits = host.settings.digestLimits;
-    // A repeated step gets more time, so that the slowest replica reaches its former end again.
-    const ms = (end === '' ? 1 : 2) * limits.ms;
+    const usual = host.settings.digestLimits;
+    // A repeated step must reach its end on the slowest replica, also if the range has grown since.
+    const limits = end === '' ? usual : { records: Infinity, bytes: Infinity, ms: 2 * usual.ms };
     const storeIds = isCausal ? group.map(causalStore) : group;
-    host.outbox.digest(token, storeIds, { purpose: 'scrub', start, end, ...limits, ms });
+    host.outbox.digest(token, storeIds, { purpose: 'scrub', start, end, ...limits });
   }
 
   onReport(from: Ordinal, report: DigestReport): void {

@@ -124,7 +124,9 @@ describe('a walk over more records than one step reads', () => {
     jest.spyOn(Node.prototype, 'digest').mockImplementation(function (this: Node, ...call) {
       const [token, buckets, options] = call;
       steps.push({ ...options, server: this.ordinal, isCausal: isCausalStore(buckets[0]!) });
-      digest.call(this, token, buckets, { ...options, records: records[this.ordinal - 1]! });
+      const share = options.records / this.machine.settings.digestLimits.records;
+      const most = share * records[this.ordinal - 1]!;
+      digest.call(this, token, buckets, { ...options, records: most });
     });
     return { cluster, steps };
   }
@@ -159,6 +161,31 @@ describe('a walk over more records than one step reads', () => {
     cluster.run(1, cluster.set(key, 'again'));
     passInUse(cluster, 25_000);
     expect(kinds()).toEqual(['differs 3', 'agrees 3']);
+  });
+
+  test('finds a difference in a range that gains keys between all steps (D7)', () => {
+    const { cluster, steps } = walking(3, 3, 3);
+    const [primary, , lacking] = [1, 2, 3].map((server) => cluster.node(server));
+    lacking!.store.remove(0, 'b');
+    const digest = primary!.digest.bind(primary);
+    // Stands for writes that are committed before each entry. Replica 3 lacks one in each range.
+    let next = 999;
+    primary!.digest = (...call) => {
+      for (const servers of next > 900
+        ? [
+            [1, 2],
+            [1, 2, 3],
+            [1, 2, 3],
+          ]
+        : []) {
+        const record = { key: `A${next--}`, value: new Uint8Array(1), version: 1 };
+        for (const server of servers) cluster.node(server).store.put(0, record);
+      }
+      digest(...call);
+    };
+    cluster.pass(19_000);
+    expect(rangesOf(steps, 3).filter((range) => range.startsWith('-'))).toHaveLength(2);
+    expect(primary!.alarms.map(({ kind, server }) => `${kind} ${server}`)).toEqual(['differs 3']);
   });
 
   test('finds and repairs damage in the last step on a slow secondary (D7)', () => {
