@@ -132,9 +132,12 @@ export async function openStorage(
     opened.push(mark);
     const scrub = new TableScrub(join(path, ENGINE), mark, { ...ports, onFatal });
     try {
-      if (!trustsTables) await scrub.checkAll(verifiedBytes);
+      // A salvage must note all damage first, because its compactions give that valid checksums.
+      await scrub.checkAll(trustsTables ? Infinity : verifiedBytes);
     } catch (error) {
-      throw error instanceof StorageError ? new DamagedTable(error, directory.identity) : error;
+      if (!trustsTables) {
+        throw error instanceof StorageError ? new DamagedTable(error, directory.identity) : error;
+      }
     }
     const engineSettings = { ...settings.engine, trustsTables };
     const store = await Engine.open(join(path, ENGINE), engineSettings, { onFatal, mark });

@@ -307,14 +307,15 @@ test('a flipped bit in the key of a row does not uncover an older row', async ()
   expect(await outcomeOf(last)).toBe('right');
 });
 
-test('a damaged table is refused, but its other rows can be salvaged', async () => {
+// A large engine starts with the damage, so a salvage may follow a failed read at once.
+test.each([0, 1])('a table is salvaged after %i refusals, and then refused', async (refusals) => {
   const { last } = await history('a clean stop');
   const value = valueOf(5, ROUNDS);
   const table = Array.from(last.values()).find((bytes) => bytes.includes(value))!;
   table.fill(0, table.indexOf(value), table.indexOf(value) + 100);
   const path = await temporaryDirectory();
   restore(path, last);
-  expect(await outcomeAt(path)).toBe('refused');
+  if (refusals > 0) expect(await outcomeAt(path)).toBe('refused');
   const storage = await openStorage(
     path,
     { ...SETTINGS, trustsTables: true },
