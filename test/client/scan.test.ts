@@ -1,6 +1,7 @@
 // Scans of hashed keys: their requests, their cursors, and logs that change under them.
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 
+import { type AskHashed, hashedWith, offline } from './offline.js';
 import { grouped, scanning } from './scanning.js';
 
 const KEYS = Array.from('abcdefghijklmnopqrstuvwxyz');
@@ -97,4 +98,13 @@ test.each([
       .client.scan({}, options as object)
       .next(),
   ).rejects.toMatchObject(refusal);
+});
+
+test('a reverse scan ends when a page has passed the key that equals its prefix', async () => {
+  // A server takes that key for the end of the prefix, and would begin again.
+  const ask = jest.fn<AskHashed>().mockRejectedValue(new Error('the scan begins again'));
+  const view = grouped(1, [0]);
+  ask.mockResolvedValueOnce({ log: view.rows[0]!.log, more: true, passed: 'k' });
+  const client = hashedWith(ask, offline(view));
+  expect(await keysOf(client.scan({ prefix: 'k' }, { reverse: true }))).toEqual([]);
 });

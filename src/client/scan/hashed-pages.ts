@@ -136,7 +136,7 @@ export class HashedPages implements Pages {
       const { passed } = result;
       const records = passed === '' ? result.records : [...result.records, passMark(passed)];
       const last = records.at(-1)?.key;
-      const isBeyond = last !== undefined && (isReverse ? last < start : last >= end);
+      const isBeyond = last !== undefined && (isReverse ? last <= start : last >= end);
       stream.after = result.more && !isBeyond ? (last ?? stream.after) : null;
       stream.records = records.filter(({ key }) => key >= start && key < end).toReversed();
       stream.server = result.server;
