@@ -1,7 +1,8 @@
-// Reads of many buckets whose logs are split or merged during a long outage.
+// Reads and clears of many buckets whose logs are split or merged meanwhile.
 import { afterEach, expect, jest, test } from '@jest/globals';
 
 import { BucketReads } from '../../src/client/store/bucket-reads.js';
+import { clearHashed } from '../../src/client/store/clear.js';
 import { KeyWatch } from '../../src/client/watch/key-watch.js';
 import { WatchTokens } from '../../src/client/watch/watch-tokens.js';
 import { Code } from '../../src/core/common/codes.js';
@@ -10,6 +11,7 @@ import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { NO_LOG } from '../../src/core/view/log-layout.js';
 import { clock } from '../../src/runtime/clock.js';
 import { LOG, rowOf, viewOf } from '../core/views.js';
+import { grouped } from './scanning.js';
 
 afterEach(() => void jest.restoreAllMocks());
 
@@ -45,4 +47,22 @@ test('the snapshot of a watch waits without a limit (W1)', async () => {
   const batches = watch.run(5000);
   await batches.next();
   expect((await batches.next()).value).toMatchObject({ versions: [{ key: 'k' }] });
+});
+
+test('a clear that gets no names of keys ends, also if the rows in its way move to a new log', async () => {
+  let view = grouped(1, [0, 1]);
+  /** Steps that the large hash tag of bucket 0 still needs. No page of bucket 1 gets past it. */
+  let left = 3;
+  const asked: number[] = [];
+  const ask: BucketReads['ask'] = (_kind, _key, { bucket = 0 }) => {
+    if (asked.push(bucket) > 20) throw new Error('the clear does not advance');
+    view = grouped(2, [0], [1]);
+    const count = bucket === 0 ? 1 : 0;
+    left -= count;
+    const { log } = view.rows[bucket]!;
+    return Promise.resolve(Result.of({ code: Code.Ok, log, count, more: left > 0 }));
+  };
+  const reads = new BucketReads(0, () => view, ask, jest.fn<() => never>());
+  await clearHashed(reads, { start: '', end: '' }, () => undefined);
+  expect([left, asked.filter((bucket) => bucket === 1).length]).toEqual([0, 3]);
 });

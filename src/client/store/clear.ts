@@ -3,6 +3,7 @@ import { LIMITS } from '../../core/common/limits.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
 import type { KeyRange, OrderedAnswer } from '../../core/common/ordered.js';
 import type { TransactRequest } from '../../core/ordered/evaluation.js';
+import { logOf } from '../../core/view/log-layout.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { BucketReads } from './bucket-reads.js';
@@ -42,6 +43,9 @@ export async function clearHashed(
         if (isDone) starts.delete(one);
         else if (own < next) starts.set(one, next);
       }
+      // A client that may only write gets no names of keys. So its steps cannot get past many rows
+      // of other logs, and the next round begins when those are deleted.
+      if (last === undefined && count === 0) return;
     }
   };
   const failures: unknown[] = [];
@@ -49,11 +53,13 @@ export async function clearHashed(
     failures.push(error);
     starts.clear();
   };
-  // The steps that are under way end first, so that `onDeleted` has all of them.
-  const logs = reads.logs(range);
-  await Promise.all(Array.from(logs.values(), (bucket) => clear(bucket).catch(stop)));
+  for (let logs = reads.logs(range); logs.size > 0;) {
+    // The steps that are under way end first, so that `onDeleted` has all of them.
+    await Promise.all(Array.from(logs.values(), (bucket) => clear(bucket).catch(stop)));
+    const view = reads.view();
+    logs = new Map(Array.from(starts.keys(), (bucket) => [logOf(bucket, view), bucket]));
+  }
   if (failures.length > 0) throw failures.find(isUnknown) ?? failures[0];
-  for (const bucket of starts.keys()) await clear(bucket);
 }
 
 function isUnknown(error: unknown): boolean {
