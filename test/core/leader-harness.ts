@@ -11,6 +11,7 @@ import {
   type TransferCount,
   reconfigure,
 } from '../../src/core/protocol/messages.js';
+import { isTight } from '../../src/core/protocol/disk-use.js';
 import type { CommitStall } from '../../src/core/protocol/commit-stall.js';
 import type { RegisterAnswer, Registrant } from '../../src/core/view-leader/registration.js';
 import type { OperatorCommands } from '../../src/core/view-leader/operator-commands.js';
@@ -88,7 +89,10 @@ export class LeaderHarness implements LeaderOutbox {
   readonly bytes = new Map<number, number>();
   /** Sizes of buckets, and of the servers' file systems. A server with a disk reports both. */
   readonly bucketBytes = new Map<number, number>();
-  readonly disks = new Map<number, { readonly sizeBytes: number; readonly name?: string }>();
+  readonly disks = new Map<
+    number,
+    { readonly sizeBytes: number; readonly name?: string; readonly garbageBytes?: number }
+  >();
   /** False while no primary serves, so that `bucketBytes` are reported only as totals. */
   countsBuckets = true;
   /** Buckets with damaged records on each server. */
@@ -196,7 +200,7 @@ export class LeaderHarness implements LeaderOutbox {
   private spaceOf(server: number): Partial<Heartbeat> {
     const own = this.disks.get(server);
     if (own === undefined) return {};
-    const { sizeBytes, name = `${server}` } = own;
+    const { sizeBytes, name = `${server}`, garbageBytes = 0 } = own;
     const census = Array.from(this.bucketBytes, ([bucket, bytes]) => {
       return { bucket, bytes, records: 1000 };
     });
@@ -204,14 +208,19 @@ export class LeaderHarness implements LeaderOutbox {
       census
         .filter(({ bucket }) => this.view.rows[bucket]?.replicas.includes(one))
         .reduce((sum, { bytes }) => sum + bytes, 0);
-    let freeBytes = sizeBytes;
+    let freeBytes = sizeBytes - garbageBytes;
     for (const [one, disk] of this.disks) {
       if (one === server || disk.name === name) freeBytes -= bytesOn(one);
     }
     const bytes = bytesOn(server);
-    const sizes = { dataBytes: bytes, logBytes: 0, reserveBytes: 0, minFreeBytes: 2 ** 28 };
+    const sizes = {
+      dataBytes: bytes + garbageBytes,
+      logBytes: 0,
+      reserveBytes: 0,
+      minFreeBytes: 2 ** 28,
+    };
     const disk = { ...sizes, freeBytes, fileSystem: name };
-    return { census: this.countsBuckets ? census : [], bytes, disk };
+    return { census: this.countsBuckets ? census : [], bytes, disk, isTight: isTight(disk) };
   }
 
   /** Ends a process on a machine that continues to run. */

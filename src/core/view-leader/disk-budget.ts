@@ -26,7 +26,10 @@ const SMOOTHING_BYTES = 64 * 2 ** 20;
 const TIGHT_MS = 10_000;
 /** After it has lost them, plans give it this share of the records that it had got. */
 const TRUSTED_SHARE = 0.9;
-/** That limit expires when its capacity has grown by this factor, but not before `RETRY_MS`. */
+/**
+ * That limit expires when its capacity has grown or its garbage has shrunk by this factor, but not
+ * before `RETRY_MS`.
+ */
 const GROWN = 1.1;
 /** The wait grows with each failure, in case the copy itself takes the capacity away. */
 const RETRY_MS = { first: 10_000, factor: 4, most: 86_400_000 } as const;
@@ -47,6 +50,8 @@ interface Overrun {
   limitBytes: number;
   /** `capacityOf` its file system at that time. */
   readonly capacityBytes: number;
+  /** `fileRatioOf` the server at that time. */
+  readonly ratio: number;
   readonly count: number;
   readonly untilMs: number;
 }
@@ -143,13 +148,17 @@ export class DiskBudget {
       const heldBytes = servers.reduce((sum, one) => sum + this.reports.get(one)!.bytes, 0);
       for (const server of servers) {
         const last = this.overruns.get(server);
+        const report = this.reports.get(server)!;
+        const ratio = fileRatioOf(report);
         if (overrun.includes(server)) {
-          const count = last?.count ?? 0;
-          const untilMs = now + Math.min(RETRY_MS.most, RETRY_MS.first * RETRY_MS.factor ** count);
+          const count = (last?.count ?? 0) + 1;
+          const waitMs = Math.min(RETRY_MS.most, RETRY_MS.first * RETRY_MS.factor ** (count - 1));
           const limitBytes = TRUSTED_SHARE * heldBytes;
-          this.overruns.set(server, { limitBytes, capacityBytes, count: count + 1, untilMs });
-        } else if (last && now >= last.untilMs && capacityBytes > GROWN * last.capacityBytes) {
-          last.limitBytes = Infinity;
+          const untilMs = now + waitMs;
+          this.overruns.set(server, { limitBytes, capacityBytes, ratio, count, untilMs });
+        } else if (last !== undefined && now >= last.untilMs) {
+          const hasShrunk = report.bytes > SMOOTHING_BYTES && GROWN * ratio < last.ratio;
+          if (hasShrunk || capacityBytes > GROWN * last.capacityBytes) last.limitBytes = Infinity;
         }
       }
     }
@@ -172,12 +181,11 @@ export class DiskBudget {
     return Array.from(groups.values());
   }
 
-  /** Returns the median size of the files for a byte of records, with compression and garbage. */
+  /** Returns the median of `fileRatioOf`. */
   private fileRatio(): number {
-    const ratios = Array.from(this.reports.values()).flatMap(({ disk, bytes }) => {
-      if (disk === null || bytes === 0) return [];
-      return (disk.dataBytes + SMOOTHING_BYTES) / (bytes + SMOOTHING_BYTES);
-    });
+    const ratios = Array.from(this.reports.values())
+      .filter(({ disk, bytes }) => disk !== null && bytes > 0)
+      .map(fileRatioOf);
     return ratios.toSorted((a, b) => a - b)[ratios.length >> 1] ?? 1;
   }
 
@@ -232,4 +240,9 @@ export class DiskBudget {
       return isExpected(member) && !member?.drained;
     });
   }
+}
+
+/** Returns the size of a server's files for a byte of records, with compression and garbage. */
+function fileRatioOf({ disk, bytes }: Heartbeat): number {
+  return ((disk?.dataBytes ?? bytes) + SMOOTHING_BYTES) / (bytes + SMOOTHING_BYTES);
 }

@@ -63,6 +63,19 @@ describe('the loss of a server', () => {
     expect(warnings(harness)).toBe('');
   });
 
+  test('is repaired after a learner has collected the garbage that stopped its copy', () => {
+    const harness = cluster([40, 40, 40, 40]);
+    harness.kill(4);
+    harness.pass(32_000);
+    harness.disks.set(1, { sizeBytes: 40 * GIB, garbageBytes: 15 * GIB });
+    harness.pass(15_000);
+    harness.finish();
+    expect(bucketsOn(harness, 1)).toBe(24);
+    withDisks(harness, [40]).pass(15_000);
+    harness.finish();
+    expect(bucketsOn(harness, 1)).toBe(BUCKETS);
+  });
+
   test('leaves the server its places if no other has space, so that it can return', () => {
     const harness = cluster([26, 26, 26, 26]);
     const before = placement(harness);
