@@ -182,6 +182,8 @@ test('damaged and lost rows are fetched from another replica; other differences 
   const config = client.namespace('config', { kind: 'ordered' });
   // The large value begins a second block. So only the scrub of a secondary reads the first one.
   for (const value of ['former value', 'x'.repeat(2000)]) await config.set('a', value);
+  // A secondary applies a write when it learns of the commit, at the latest with the next write.
+  await client.set('next', 'write');
   const { bucket, primary } = await client.admin.locate('a', { namespace: 'config' });
   const block = (rows: Rows): Buffer => rowOf(rows, keyIn(FIRST_ORDERED, blockRow(2)), bucket);
   const victim = cluster.servers.find((server) => server.listen !== primary);
