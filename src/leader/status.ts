@@ -7,10 +7,8 @@ import { memberToWire } from '../wire/convert-view.js';
 import { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderList } from './roles.js';
 
-export function statusToWire(
-  { space: _, ...status }: LeaderStatus,
-  roles: LeaderList,
-): GetStatusResponse {
+export function statusToWire(whole: LeaderStatus, roles: LeaderList): GetStatusResponse {
+  const { space: _, ...status } = whole;
   return {
     ...status,
     members: status.members.map((row) => {

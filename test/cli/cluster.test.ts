@@ -372,7 +372,8 @@ test.each([
   const load = { replicasBefore: 1, replicasAfter: 1, primariesBefore: 1, primariesAfter: 1 };
   const preview = () => ({
     moves: [{ from: 1, to: 4, replicas: 1, records: 1, bytes: 1 }],
-    loads: [1, 4].map((server) => ({ server, ...load })),
+    loads: [1, 4].map((server) => ({ server, ...load, bytesBefore: 1, bytesAfter: 1 })),
+    shortage: '',
     replicasLeast: 1,
     seconds: 0,
   });

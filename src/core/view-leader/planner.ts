@@ -303,10 +303,13 @@ function isWhole({ lacking, displaced }: Fitted): boolean {
   return lacking.replicas + displaced.replicas === 0;
 }
 
+/** Empty buckets count, too. */
+function sizeOf(...all: Shortfall[]): number {
+  return all.reduce((sum, { replicas, bytes }) => sum + replicas + bytes, 0);
+}
+
 /** True if the difference is worth a plan. A few more buckets at a time would never let it rest. */
 function fitsMore(now: Fitted, planned: Fitted): boolean {
-  const sizeOf = (...all: Shortfall[]): number =>
-    all.reduce((sum, { replicas, bytes }) => sum + replicas + bytes, 0);
   return (
     sizeOf(now.lacking) < SHORTFALL_SHARE * sizeOf(planned.lacking) ||
     sizeOf(now.lacking, now.displaced) <
