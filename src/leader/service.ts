@@ -21,6 +21,7 @@ import { KvsError } from '../runtime/kvs-error.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { StreamCall } from '../transport/grpc/stream-call.js';
 import { UnaryCall } from '../transport/grpc/unary-call.js';
+import { scheduler } from '../transport/scheduler.js';
 import { IS_OVER } from '../transport/security/guard.js';
 import { isOf, ownerOf, Role } from '../transport/security/identity.js';
 import { WireError } from '../wire/binary.js';
@@ -47,6 +48,7 @@ import {
   type RegisterResponse,
   type RemoveServerRequest,
   type RemoveServerResponse,
+  type WatchViewResponse,
 } from '../wire/gen/kvs/v1/leader.js';
 import { commandError } from './command-error.js';
 import type { LeaderDriver } from './driver.js';
@@ -131,9 +133,16 @@ export function leaderService(
       call.on('close', stop);
       call.on('error', stop);
       let before = driver.view;
+      const unsent: WatchViewResponse[] = [];
+      const send = (): void => {
+        for (const response of unsent.splice(0)) if (isOpen) call.write(response);
+      };
       unsubscribe = driver.watch(({ view, delta }) => {
-        call.write(shownToWire(user, before, view ?? driver.view, delta));
+        unsent.push(shownToWire(user, before, view ?? driver.view, delta));
         before = driver.view;
+        // Writing to thousands of clients at once would delay heartbeats and operators.
+        if (unsubscribe !== null && call instanceof StreamCall) scheduler.run(call.memory, send);
+        else send();
       });
       // Sending the first view can end the call.
       if (!isOpen) unsubscribe();

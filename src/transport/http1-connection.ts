@@ -40,7 +40,6 @@ const EMPTY = Buffer.alloc(0);
  */
 export class Http1Connection implements AcceptedConnection {
   readonly memory: MemoryShare;
-  usedMs = 0;
   /** The socket as `node:http` sees it. */
   private readonly pipe: Duplex;
   /** The request that is being served, and those that wait behind it. */
@@ -172,10 +171,9 @@ export class Http1Connection implements AcceptedConnection {
     this.isFull ||= this.isOver || this.isDraining || streams.length >= MOST_PIPELINED;
     this.isFull ||= !this.isIdle && !memory.take(WAITING_BYTES);
     if (this.isFull) return;
-    this.usedMs = performance.now();
     streams.push(new Http1Stream(request, response, memory, () => this.readOn()));
     if (streams.length === 1) this.serveFirst();
-    else this.readDueMs = Math.min(this.readDueMs, this.usedMs + HTTP1_TIMES.stuckMs);
+    else this.readDueMs = Math.min(this.readDueMs, performance.now() + HTTP1_TIMES.stuckMs);
   }
 
   private serveFirst(): void {

@@ -6,7 +6,9 @@ import { type ServiceDefinition, type ServiceError, status } from '@grpc/grpc-js
 
 import { callerProblem } from '../core/common/build.js';
 import { Code } from '../core/common/codes.js';
+import { getOrAdd } from '../core/common/get-or-add.js';
 import { type Usage, WARNING_PERCENT } from '../core/common/shares.js';
+import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import { endpointOf, formatAddress, parseAddress } from './address.js';
 import { readerOf } from './checked.js';
 import { clusterRefusal, type OwnCluster } from './cluster-id.js';
@@ -27,7 +29,7 @@ import { ServerConnection } from './http2/server-connection.js';
 import type { CallStream, ServeCall, StreamOwner } from './http2/stream.js';
 import { EXCHANGE, type ServiceHost } from './methods.js';
 import { type AcceptedConnection, NewConnection } from './new-connection.js';
-import { Places } from './places.js';
+import { Holders, Places } from './places.js';
 import { addReflection } from './reflection.js';
 import { scheduler } from './scheduler.js';
 import { preconditionError, serviceError } from './grpc-errors.js';
@@ -99,8 +101,10 @@ export class Listener implements ServiceHost {
   private readonly connections = new Map<Socket, AcceptedConnection>();
   /** Connections that hold a place, with the first sender of each. */
   private readonly known = new Map<Socket, { readonly sender: Identity; readonly owner: string }>();
-  /** The connections of `known` by their owner (see `ownerOf`), oldest first. */
-  private readonly owned = new Map<string, Set<Socket>>();
+  /** The connections of `known` by their owner (see `ownerOf`). */
+  private readonly owned = new Map<string, Holders<Socket>>();
+  private readonly isIdle = (socket: Socket): boolean =>
+    this.connections.get(socket)?.isIdle === true;
   private readonly mostKnown: number;
   /** Places beyond `mostKnown` that only servers get. */
   private readonly reserve: number;
@@ -157,6 +161,7 @@ export class Listener implements ServiceHost {
         const now = performance.now();
         for (const connection of this.connections.values()) connection.endOverdue(now);
         for (const [socket, { sender }] of this.known) if (sender.isOver()) this.dismiss(socket);
+        for (const holders of this.owned.values()) holders.findIdle();
       }, LOOK_MS).unref();
     });
   }
@@ -260,6 +265,8 @@ export class Listener implements ServiceHost {
     const { gateway, memory } = this.options;
     const call: ServeCall = (stream, head) => this.serve(stream, head, peer, socket);
     const serve: ServeCall = (stream, head) => {
+      const owner = this.known.get(socket)?.owner;
+      if (owner !== undefined) this.owned.get(owner)!.onRequest(socket);
       if (!isHttp1 && isGrpc(head)) return call(stream, head);
       return gateway === null ? refuse(stream, NOT_GRPC) : gateway(stream, head, call);
     };
@@ -272,17 +279,21 @@ export class Listener implements ServiceHost {
    * Gives the connection of a known client a place, if one is free or yields to it. `isServer`: it
    * calls a method of servers, which is the only sign of one without certificates.
    */
-  private admit(socket: Socket, sender: Identity, isServer = false): void {
+  private admit(socket: Socket, sender: Identity, isServer = false): Holders<Socket> | null {
     const owner = sender.role === Role.Trusted && !isServer ? CLIENTS : ownerOf(sender);
     if (this.known.size >= this.mostKnown + (owner === UNLIMITED ? this.reserve : 0)) {
       const yielding = this.yieldingTo(owner);
-      if (yielding === undefined) return;
+      if (yielding === undefined) return null;
       this.dismiss(yielding);
-      this.connections.get(yielding)?.close('another client needs the connection');
+      // An idle one may be about to make its call. `Places` closes it when the port is full.
+      if (!this.isIdle(yielding))
+        this.connections.get(yielding)?.close('another client needs the connection');
     }
     this.known.set(socket, { sender, owner });
-    this.owned.set(owner, (this.owned.get(owner) ?? new Set<Socket>()).add(socket));
+    const holders = getOrAdd(this.owned, owner, () => new Holders(this.isIdle));
+    holders.add(socket);
     this.places.hold(socket);
+    return holders;
   }
 
   /** Counts the connection as that of a stranger from now on. */
@@ -303,28 +314,15 @@ export class Listener implements ServiceHost {
    * only idle connections give way.
    */
   private yieldingTo(owner: string): Socket | undefined {
-    const own = this.owned.get(owner) ?? new Set<Socket>();
-    let largest = new Set<Socket>();
-    for (const [other, sockets] of this.owned) {
-      if (other !== UNLIMITED && sockets.size > largest.size) largest = sockets;
+    const own = this.owned.get(owner);
+    let largest: Holders<Socket> | undefined;
+    for (const [other, holders] of this.owned) {
+      if (other !== UNLIMITED && holders.size > (largest?.size ?? 0)) largest = holders;
     }
-    if (largest.size > (owner === UNLIMITED ? 0 : own.size + 1)) {
-      return this.idlestOf(largest) ?? Array.from(largest).at(-1);
+    if (largest && largest.size > (owner === UNLIMITED ? 0 : (own?.size ?? 0) + 1)) {
+      return largest.idlest() ?? largest.recent;
     }
-    return this.idlestOf(own) ?? (largest === own ? undefined : this.idlestOf(largest));
-  }
-
-  /** Returns an idle connection: one without any request, or with the oldest last request. */
-  private idlestOf(sockets: ReadonlySet<Socket>): Socket | undefined {
-    let least: Socket | undefined;
-    let leastMs = Infinity;
-    for (const socket of sockets) {
-      const connection = this.connections.get(socket);
-      if (connection?.isIdle !== true || connection.usedMs >= leastMs) continue;
-      least = socket;
-      leastMs = connection.usedMs;
-    }
-    return least;
+    return own?.idlest() ?? largest?.idlest();
   }
 
   /** Returns the answer to a request that names another cluster (I1), or null. */
@@ -374,7 +372,7 @@ export class Listener implements ServiceHost {
     if (sender.role !== Role.Unknown && !this.known.has(socket)) {
       // Other connections of a server are not those of the user whose call it relays.
       const first = peer.role === Role.Server && !isRelayed ? peer : sender;
-      this.admit(socket, first, isServer);
+      this.admit(socket, first, isServer)?.onRequest(socket);
       stream.memory.assign(ownerOf(first));
     }
     const refusal = method.refusal(sender);
@@ -387,6 +385,10 @@ export class Listener implements ServiceHost {
     if (incompatible !== null) {
       this.refusals.incompatible_build += 1;
       return refuse(stream, statusBlock(incompatible, true));
+    }
+    // A storm of clients that connect must not displace an operator.
+    if (method.rule === Rule.Admin || path === LeaderServiceService.getStatus.path) {
+      this.places.favour(socket);
     }
     const { requestStream, responseStream } = method.definition;
     const isOfClient = method.rule === Rule.User || method.rule === Rule.Admin;

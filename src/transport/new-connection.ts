@@ -9,8 +9,6 @@ export interface AcceptedConnection {
   readonly memory: MemoryShare | null;
   /** True if no request is open. */
   readonly isIdle: boolean;
-  /** When the last request began, monotonic ms; 0 if there was none. */
-  readonly usedMs: number;
   /** Accepts no more requests. The connection ends when the open ones are answered. */
   drain(): void;
   /** Ends what has taken too long. Called twice a second. */
@@ -30,7 +28,6 @@ const METHOD = /^(?!PR)[A-Z]{2}/;
 export class NewConnection implements AcceptedConnection {
   readonly memory = null;
   readonly isIdle = true;
-  readonly usedMs = 0;
   private readonly dueMs = performance.now() + SILENT_MS;
 
   /** `begin` must add a listener for `data`, which then receives everything from the first byte. */

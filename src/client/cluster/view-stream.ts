@@ -12,7 +12,10 @@ import type { ViewRequests } from './view-requests.js';
 
 /** Longest interval at which a client that knows only servers requests a new view, ms. */
 const POLL_MS = 5000;
-/** Pause before the next stream: usually, and while a standby may take over, ms. */
+/**
+ * Pause before the next stream: usually, and while a standby may take over, ms. It doubles up to
+ * `POLL_MS` while streams bring no view, because all clients lose theirs together.
+ */
 const RETRY_MS = 500;
 const TAKEOVER_RETRY_MS = 50;
 /** Pause after the view leader had no capacity. Meanwhile servers' answers reveal new views, ms. */
@@ -22,6 +25,9 @@ const FULL_RETRY_MS = 60_000;
 export class ViewStream {
   private monitor: Monitor | null = null;
   private isStarted = false;
+  /** Number of streams that have ended since one brought a view. */
+  private failures = 0;
+  private hasFollowed = false;
   private stopFollowing: () => void = () => undefined;
 
   constructor(
@@ -50,7 +56,9 @@ export class ViewStream {
   /** Subscribes to the active view leader, and again when the stream ends, until `close`. */
   private async follow(onEnd: () => void): Promise<void> {
     for (let turn = 0; !this.cache.closed; turn += 1) {
-      const address = await this.contacts.finder.find('active', POLL_MS);
+      // A view leader that has answered before is only busy, and more connections would add to that.
+      const patienceMs = this.hasFollowed ? 2 * POLL_MS : undefined;
+      const address = await this.contacts.finder.find('active', POLL_MS, patienceMs);
       if (this.cache.closed) return;
       let pauseMs = this.contacts.finder.isShared ? 0 : POLL_MS / this.contacts.leaders.length;
       if (address === null) void this.requests.fetch(turn);
@@ -87,6 +95,8 @@ export class ViewStream {
     const update =
       sent === undefined ? null : this.requests.read(address, () => viewUpdateFromWire(sent));
     if (update === null) return;
+    this.failures = 0;
+    this.hasFollowed = true;
     const next =
       update.view ??
       (this.cache.view && update.delta ? applyDelta(this.cache.view, update.delta) : null);
@@ -111,6 +121,7 @@ export class ViewStream {
       return POLL_MS / this.contacts.leaders.length;
     }
     const isGone = error.refusal === '' ? error.denial() === null : error.refusal === STANDBY;
-    return this.contacts.finder.isShared && isGone ? TAKEOVER_RETRY_MS : RETRY_MS;
+    const leastMs = this.contacts.finder.isShared && isGone ? TAKEOVER_RETRY_MS : RETRY_MS;
+    return Math.min(POLL_MS, leastMs * 2 ** this.failures++);
   }
 }

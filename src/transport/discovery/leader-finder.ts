@@ -112,9 +112,10 @@ export class LeaderFinder {
 
   /**
    * Resolves to the address to call. Resolves to null after `mostMs`, and as soon as all candidates
-   * have failed if there is no takeover to wait for.
+   * have failed if there is no takeover to wait for. `patienceMs`: time for which a single address
+   * is waited for, before probes open further connections to it.
    */
-  find(wanted: Wanted, mostMs: number): Promise<string | null> {
+  find(wanted: Wanted, mostMs: number, patienceMs = PATIENCE_MS): Promise<string | null> {
     const { prober } = this;
     const { candidates, listeners } = prober;
     if (prober.isClosed) return Promise.resolve(null);
@@ -164,7 +165,7 @@ export class LeaderFinder {
       };
       const round = (): void => {
         const isAlone = isPatient && !prober.isShared && candidates.only !== null;
-        next = clock.setTimeout(again, isAlone ? PATIENCE_MS : this.roundMs()).unref();
+        next = clock.setTimeout(again, isAlone ? patienceMs : this.roundMs()).unref();
         candidates.refresh(RECORDS_MS.searching);
         asked.clear();
         look(null);

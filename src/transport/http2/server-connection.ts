@@ -82,8 +82,6 @@ export class ServerConnection extends Http2Connection {
   private isDraining = false;
   /** True if the last chunk was small, or is from one of our own clients, which pings. */
   private isPrompt = false;
-  /** When the last request began, monotonic ms; 0 if there was none. */
-  usedMs = 0;
   private lastHead: RequestHead | null = null;
 
   constructor(
@@ -164,7 +162,6 @@ export class ServerConnection extends Http2Connection {
 
   private begin(id: number, fields: HeaderFields, last: boolean): void {
     this.lastId = id;
-    this.usedMs = this.heardMs;
     const { streams, windowBytes } = this.allowance;
     if (this.isDraining || this.streams.size >= streams) {
       this.refuse(id, Reason.Refused, last);
