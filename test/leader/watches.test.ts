@@ -6,11 +6,13 @@ import { expect, test } from '@jest/globals';
 import type { ViewUpdate } from '../../src/core/protocol/messages.js';
 import { LEADER_SERVICE, leaderService } from '../../src/leader/service.js';
 import { VIEW_WATCHES } from '../../src/leader/watches.js';
+import { StreamCall } from '../../src/transport/grpc/stream-call.js';
 import { type Identity, TRUSTED, userCalled } from '../../src/transport/security/identity.js';
 import { viewUpdateFromWire } from '../../src/wire/convert-view.js';
 import type { WatchViewResponse } from '../../src/wire/gen/kvs/v1/leader.js';
 import { rowOf, viewOf } from '../core/views.js';
 import { userOf } from '../transport/security/support.js';
+import { until } from '../transport/support.js';
 
 const MOST_WATCHES = VIEW_WATCHES.bound * VIEW_WATCHES.share;
 
@@ -38,7 +40,7 @@ function serve() {
     watchView(call as never);
     return { call, heard, errors };
   };
-  return { view, watchers, open };
+  return { view, watchers, open, watchView };
 }
 
 test('an update is converted and encoded once for all watchers that see all, without users', () => {
@@ -93,4 +95,23 @@ test('a user has a limited number of watches, and others are not affected', () =
   first!.call.emit('close');
   expect(open(userCalled('ann', '')).errors).toEqual([]);
   expect(open(userCalled('ann', '')).errors).toHaveLength(1);
+});
+
+test('updates reach clients in their turns and in order, so they delay no heartbeat', async () => {
+  const { view, watchers, watchView } = serve();
+  const epochs: unknown[] = [];
+  const call = Object.assign(Object.create(StreamCall.prototype) as StreamCall, {
+    sender: TRUSTED,
+    stream: { memory: { ownerName: '' } },
+    write: ({ update }: WatchViewResponse) => epochs.push(viewUpdateFromWire(update!).view?.epoch),
+  });
+  watchView(call as never);
+  for (const epoch of [2, 3]) {
+    for (const watcher of watchers) {
+      watcher({ type: 'viewUpdate', view: { ...view, epoch }, delta: null });
+    }
+  }
+  expect(epochs).toEqual([1]);
+  await until(() => epochs.length === 3);
+  expect(epochs).toEqual([1, 2, 3]);
 });

@@ -85,9 +85,11 @@ describe('a listener without services of its own, as any other,', () => {
     // One that wants nothing gives way.
     const busy = await rawClient(address);
     busy.send(watch);
-    await until(() => idle.isClosed);
+    busy.send(frameOf(FrameType.Ping, 0, 0, PING));
+    await busy.find(({ type }) => type === FrameType.Ping);
     // The last place goes to the newest connection.
     const third = await rawClient(address);
+    await until(() => idle.isClosed);
     third.send(watch);
     third.send(frameOf(FrameType.Ping, 0, 0, PING));
     await third.find(({ type }) => type === FrameType.Ping);

@@ -160,6 +160,35 @@ test.each([
   expect(status).toMatchObject({ epoch: 7 });
 });
 
+test('the connection of an operator outlasts a storm of clients (R2)', async () => {
+  const listener = new Listener([], { maxConnections: 4 * MOST });
+  undo.push(() => listener.stop(0));
+  exchange((_, answer) => answer(resultOf(1)))(listener);
+  const answers: (() => void)[] = [];
+  listener.addService(LeaderServiceService, {
+    getStatus: (_: unknown, done: (error: null, answer: unknown) => void) =>
+      answers.push(() => done(null, GetStatusResponse.create({ epoch: 7 }))),
+  });
+  const address = await listener.listen('127.0.0.1:0');
+  const operator = new LibraryChannel(address, { pingMs: Infinity });
+  undo.push(() => operator.close());
+  await until(() => operator.isReady);
+  // The last of these clients takes the place of the operator, who has made no call yet.
+  for (let count = 0; count < (4 * MOST * 7) / 8; count += 1) {
+    const client = new ExchangeClient(address, CLIENT_PATIENCE);
+    undo.push(() => client.close());
+    expect(await ask(client, get('k'))).toMatchObject({ code: Code.Ok });
+  }
+  let status: unknown = null;
+  operator.unary(LeaderServiceService.getStatus, {}, {}, (outcome) => (status = outcome));
+  await until(() => answers.length > 0 || status !== null);
+  const storm = await openBare(address, 4 * MOST);
+  await until(() => storm[2 * MOST]!.closed);
+  for (const answer of answers) answer();
+  await until(() => status !== null);
+  expect(status).toMatchObject({ epoch: 7 });
+});
+
 test('at most half of the connections have no identity, and the oldest is closed first', async () => {
   const sockets = await openBare(await serve(), MOST);
   await until(() => sockets.filter(({ closed }) => closed).length === MOST / 2);

@@ -56,7 +56,7 @@ export class ViewStream {
   /** Subscribes to the active view leader, and again when the stream ends, until `close`. */
   private async follow(onEnd: () => void): Promise<void> {
     for (let turn = 0; !this.cache.closed; turn += 1) {
-      // A view leader that has answered before is only busy, and more connections would add to that.
+      // Further connections would add to the load of a view leader to which all clients return.
       const patienceMs = this.hasFollowed ? 2 * POLL_MS : undefined;
       const address = await this.contacts.finder.find('active', POLL_MS, patienceMs);
       if (this.cache.closed) return;

@@ -23,6 +23,8 @@ const JOIN = {
   ...LeaderServiceService.register,
   responseDeserialize: () => RegisterResponse.create(),
 };
+/** Reported so that the view leader estimates the free space, as for real servers. */
+const EMPTY_DISK = { dataBytes: 0, logBytes: 0, reserveBytes: 0, freeBytes: 1e12, minFreeBytes: 0 };
 
 export class StandIn {
   private readonly id = randomUUID();
@@ -70,7 +72,8 @@ export class StandIn {
     );
     this.link = link;
     link.start();
-    const beat = (): void => link.send(Heartbeat.of({ ordinal, incarnation: 1, epoch }));
+    const disk = { ...EMPTY_DISK, fileSystem: this.id };
+    const beat = (): void => link.send(Heartbeat.of({ ordinal, incarnation: 1, epoch, disk }));
     // The intervals differ a little, because real servers do not send together.
     const intervalMs = DEFAULT_SERVER_SETTINGS.heartbeatIntervalMs - 5 + (this.start % 11);
     this.ticker = setInterval(beat, intervalMs);
