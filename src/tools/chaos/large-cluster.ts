@@ -106,9 +106,12 @@ export async function joinBesideCrowd(
     await cluster.addServer();
     server.spawn();
     await server.ready();
-    await cluster.settled(4);
-    const { code, stderr } = await cluster.client(['status']);
-    if (code !== 0) throw new Error(`R2: status failed beside ${count} clients: ${stderr}`);
+    // The operator has a process of its own, because all clients share the thread of this one.
+    for (const command of [['rebalance', 'wait', '--servers', '4'], ['status']]) {
+      const { code, stderr } = await cluster.client(command);
+      if (code !== 0) throw new Error(`R2: ${command[0]} failed beside the clients: ${stderr}`);
+      say(`kvs-client ${command.join(' ')} has succeeded`);
+    }
     await inTurns(clients.slice(-READERS), async (client) => {
       await client.add('visits', 1);
     });
