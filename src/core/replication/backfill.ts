@@ -146,6 +146,7 @@ export class Backfill {
   onPage(from: Ordinal, page: CopyPage): void {
     const pass = Array.from(this.passes).find(({ pending }) => pending?.id === page.id);
     if (pass?.pending?.donor !== from || !this.continues(pass)) return;
+    if (this.lacksSpace(pass)) return this.release(pass);
     const { pending, first } = pass;
     const { ahead } = pending;
     // A repeated request is answered twice, perhaps with other bounds, so pages go by their start.
@@ -225,8 +226,7 @@ export class Backfill {
     for (const pass of idle) {
       if (running >= settings.transfersAtOnce) return;
       if (now < pass.retryMs || pass.reached !== null || !this.continues(pass)) continue;
-      // New copies leave the last space to clients (M4).
-      if (diskSpace.isTight && isNewTo(this.rowOf(pass.first), self)) continue;
+      if (this.lacksSpace(pass)) continue;
       if (this.isMove(pass.first) && (movesWait(view) || throttle.left < 0)) continue;
       if (pass.own === null) this.readOwn(pass);
       else if (!this.request(pass)) continue;
@@ -235,6 +235,11 @@ export class Backfill {
       this.passes.delete(pass);
       this.passes.add(pass);
     }
+  }
+
+  /** New copies leave the last space to clients (M4), and drop the pages that are in flight. */
+  private lacksSpace(pass: Pass): boolean {
+    return this.host.diskSpace.isTight && isNewTo(this.rowOf(pass.first), this.host.self);
   }
 
   private readOwn(pass: Pass): void {

@@ -199,8 +199,10 @@ export class OperatorCommands {
       for (const member of row.before.map((ordinal) => draft.member(ordinal))) {
         if (member?.drained === true) draft.setMember({ ...member, drained: false }, '');
       }
-      const change = withTarget(row, row.before);
-      if (change !== null) draft.setRow(row, change, 'rebalance cancelled');
+      const { before } = row;
+      const change = withTarget(row, before);
+      // A second cancellation must not reverse the first.
+      if (change !== null) draft.setRow(row, { ...change, before }, 'rebalance cancelled');
     }
     leader.change.cancel();
     // The next process must not resume the plan.

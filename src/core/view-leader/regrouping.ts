@@ -4,7 +4,7 @@ import type { Ordinal } from '../common/ids.js';
 import type { PlacementTable } from '../placement/placement.js';
 import { isHeldBack, isSlow } from '../view/slow-members.js';
 import { learnersOf, type LogRow, onlyMoves } from '../view/view.js';
-import { withTarget } from '../view/replica-set-changes.js';
+import { formerTarget, withTarget } from '../view/replica-set-changes.js';
 
 type Part = Pick<LogRow, 'buckets' | 'target'>;
 
@@ -159,7 +159,7 @@ export class Regrouping {
         floor: Math.max(...group.map((one) => one.row.floor)),
         // Watches must learn that a former log has begun again.
         founded: Math.max(...group.map((one) => one.row.founded)),
-        before: isMoved && row.before.length === 0 ? row.target : row.before,
+        before: isMoved ? formerTarget(row, target) : row.before,
       };
     });
   }

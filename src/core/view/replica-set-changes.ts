@@ -79,8 +79,18 @@ export function learns(row: LogRow, server: Ordinal): boolean {
 export function withTarget(row: LogRow, target: readonly Ordinal[]): RowChange | null {
   if (equal(row.target, target)) return null;
   const lost = learnersOf(row).some((learner) => !target.includes(learner));
-  const before = row.before.length > 0 ? row.before : row.target;
+  const before = formerTarget(row, target);
   return { replicas: row.replicas, target, floor: row.floor, sets: lost, before };
+}
+
+/**
+ * Returns `before` for a row with another target. A further move of a log that has arrived begins
+ * at its present servers, because the former ones delete their copies (M2), and so need space (M4).
+ */
+export function formerTarget(row: LogRow, target: readonly Ordinal[]): readonly Ordinal[] {
+  const hasArrived = learnersOf(row).length === 0;
+  const movesAgain = hasArrived && target.some((server) => !row.replicas.includes(server));
+  return row.before.length === 0 || movesAgain ? row.target : row.before;
 }
 
 /**

@@ -24,7 +24,7 @@ export interface LogRow {
   readonly floor: number;
   /** Copies from before this epoch are void, because the loss of the data was accepted (D6). */
   readonly founded: Epoch;
-  /** Target before the running view change, if that has changed it; else empty. */
+  /** Target before the last move in the running view change; empty if there was none. */
   readonly before: readonly Ordinal[];
   /**
    * Former logs that the replicas must end before this log begins; null once the view leader knows

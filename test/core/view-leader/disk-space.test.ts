@@ -1,7 +1,7 @@
 // The planner with disks of limited sizes (M4), and the way back from a drain.
 import { describe, expect, test } from '@jest/globals';
 
-import { learnersOf, type ViewParameters } from '../../../src/core/view/view.js';
+import { isNewTo, learnersOf, type ViewParameters } from '../../../src/core/view/view.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
 
 const GIB = 2 ** 30;
@@ -84,6 +84,17 @@ describe('the loss of a server', () => {
     harness.register(4, { incarnation: 2 });
     harness.finish();
     expect(placement(harness)).toEqual(before);
+  });
+
+  test('makes a returning server a new learner of the logs that were rebuilt elsewhere', () => {
+    const harness = cluster([32, 32, 32, 32]);
+    lose(harness, 4);
+    const rebuilt = harness.view.rows.map(({ target }) => !target.includes(4));
+    harness.refusing.clear();
+    harness.register(4, { incarnation: 2 });
+    harness.pass(3000);
+    const rows = harness.view.rows.filter((row, at) => rebuilt[at] && row.target.includes(4));
+    expect(new Set(rows.map((row) => isNewTo(row, 4)))).toEqual(new Set([true]));
   });
 
   test('gives the copies for a small disk to a large one', () => {

@@ -16,14 +16,7 @@ export const SPACE: readonly Sabotage[] = [
     name: 'copy-until-full',
     breaks: 'M4: a learner fetches records although its disk is nearly full',
     smallDisks: true,
-    install: () =>
-      wrap(Backfill.prototype, 'advanceAll', (original, self) => {
-        const { diskSpace } = self['host'];
-        const { isTight } = diskSpace;
-        diskSpace.isTight = false;
-        original();
-        diskSpace.isTight = isTight;
-      }),
+    install: () => wrap(Backfill.prototype, 'lacksSpace', () => false),
   },
   {
     name: 'overrun-forgotten',
