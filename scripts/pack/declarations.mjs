@@ -1,5 +1,5 @@
 // Joins the declaration files that tsc has written into one for each entry, with API Extractor.
-import { cpSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 
 import { CompilerState, Extractor, ExtractorConfig } from '@microsoft/api-extractor';
@@ -45,9 +45,10 @@ function extract(directory, entries) {
 
 /**
  * Returns a map from the client's entry and from each of the `others`, such as
- * `dist/embedded/index`, to its declarations. Works on a copy in the new `directory`.
+ * `dist/embedded/index`, to its declarations, which may import the packages `peers`. Works on a
+ * copy in the new `directory`.
  */
-export function declarationsOf(others, directory) {
+export function declarationsOf(others, peers, directory) {
   cpSync(join(ROOT, 'dist'), join(directory, 'dist'), { recursive: true, filter: isDeclaration });
   writeFileSync(join(directory, 'package.json'), '{ "name": "kvs", "type": "module" }');
   const client = new Map(extract(directory, [CLIENT]));
@@ -56,6 +57,9 @@ export function declarationsOf(others, directory) {
   const installed = join(directory, 'node_modules/@kvsdb/client');
   mkdirSync(installed, { recursive: true });
   writeFileSync(join(installed, 'index.d.ts'), client.get(CLIENT));
+  for (const peer of peers) {
+    symlinkSync(join(ROOT, 'node_modules', peer), join(directory, 'node_modules', peer));
+  }
   writeFileSync(join(directory, `${CLIENT}.d.ts`), "export * from '@kvsdb/client';");
   return new Map([...client, ...extract(directory, others)]);
 }

@@ -53,8 +53,10 @@ function pluginFor(library) {
  * Bundles the compiled module `source` into `root/path` with four extensions, and returns its
  * conditions for `exports`. `library`: the compiled client, and a function that returns the name by
  * which a module with the given extension imports it. `footer`: code for its end.
+ * `peers`: the other packages that it may import.
  */
-export async function writeEntry({ source, declarations, root, path, library, footer = '' }) {
+export async function writeEntry(entry) {
+  const { source, declarations, root, path, library, footer = '', peers = [] } = entry;
   const conditions = {};
   for (const { format, code, types } of FORMATS) {
     const client = library && { entry: library.entry, from: library.nameFor(code) };
@@ -81,7 +83,7 @@ export async function writeEntry({ source, declarations, root, path, library, fo
     });
     checkBundled(metafile, IN_LIBRARIES);
     for (const { path: name } of Object.values(metafile.outputs)[0].imports) {
-      if (!isBuiltin(name) && name !== client?.from) {
+      if (!isBuiltin(name) && name !== client?.from && !peers.includes(name)) {
         throw new Error(`${source} imports ${name}, which its package does not depend on`);
       }
     }

@@ -24,6 +24,7 @@ const ADAPTERS = readdirSync(join(ROOT, 'src/client/adapters'))
   .filter((file) => file.endsWith('.ts'))
   .map((file) => `dist/client/adapters/${basename(file, '.ts')}`);
 const [EMBEDDED, TESTING] = ['dist/embedded/index', 'dist/embedded/testing'];
+const PEERS = Object.keys(JSON.parse(read('packages/client/manifest.json')).peerDependencies);
 const { version, license, engines, bin, dependencies } = JSON.parse(read('package.json'));
 
 /** Copies the files that both packages have, and completes the manifest in `packages/NAME`. */
@@ -64,6 +65,7 @@ async function writeClient(root, declared) {
       root,
       path: `dist/${basename(from)}`,
       library,
+      peers: library && PEERS,
     });
   const entries = { '.': await entry('dist/client/index') };
   const library = { entry: CLIENT, nameFor: (extension) => `./index${extension}` };
@@ -150,7 +152,8 @@ async function writeServer(root, declared) {
 const destination = resolve(process.argv[2] ?? '.');
 const staged = mkdtempSync(join(tmpdir(), 'kvs-pack-'));
 try {
-  const declared = declarationsOf([...ADAPTERS, EMBEDDED, TESTING], join(staged, 'declarations'));
+  const others = [...ADAPTERS, EMBEDDED, TESTING];
+  const declared = declarationsOf(others, PEERS, join(staged, 'declarations'));
   await writeClient(join(staged, 'client'), declared);
   await writeServer(join(staged, 'server'), declared);
   const options = ['--silent', '--ignore-scripts', '--pack-destination', destination];

@@ -89,13 +89,13 @@ describe('types', () => {
     await compile(project, '--skipLibCheck', 'types.mts', 'types.cts', 'page.mts');
   });
 
-  test('each adapter compiles and loads without any peer, in both module formats', async () => {
+  test('each adapter that needs no peer compiles and loads alone, in both formats', async () => {
     const bare = join(directory, 'bare');
     mkdirSync(bare);
     unpack(bare, ['client']);
-    const names = readdirSync(join(ROOT, 'src/client/adapters')).map(
-      (file) => `'@kvsdb/client/${file.replace(/\.ts$/, '')}'`,
-    );
+    const names = readdirSync(join(ROOT, 'src/client/adapters'))
+      .filter((file) => !/^(bullmq|socket-io)/.test(file))
+      .map((file) => `'@kvsdb/client/${file.replace(/\.ts$/, '')}'`);
     const source = names.map((name) => `export * from ${name};\n`).join('');
     for (const file of ['all.mts', 'all.cts', 'all.mjs']) await writeFile(join(bare, file), source);
     await compile(bare, 'all.mts', 'all.cts');

@@ -97,7 +97,7 @@ describe('the client', () => {
 
   test('has a subpath for each adapter, which has no client of its own', () => {
     const folder = join(ROOT, 'src/client/adapters');
-    for (const name of readdirSync(folder)) {
+    for (const name of readdirSync(folder).filter((one) => one.endsWith('.ts'))) {
       for (const extension of ['.js', '.cjs']) {
         const code = readFileSync(file(`dist/${name.replace(/\.ts$/, extension)}`), 'utf8');
         expect(code).not.toContain('Http2Connection');
