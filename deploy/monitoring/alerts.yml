@@ -143,7 +143,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The server {{ $labels.server }} is silent or cannot be reached.'
+          summary: 'The server {{ $labels.server }} sends no heartbeats or cannot be reached.'
           runbook_url: docs/alerts.md#kvsserverdown
 
       - alert: KvsProcessDown

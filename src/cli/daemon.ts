@@ -80,7 +80,7 @@ export function auditOptions(options: OptionValues): AuditOptions {
 function auditSize(text: string): number {
   const bytes = parseSize(text);
   if (bytes >= LEAST_AUDIT_BYTES) return bytes;
-  throw new InvalidArgumentError('Write a size from 1MiB on.');
+  throw new InvalidArgumentError('Write a size of at least 1MiB.');
 }
 
 /** The part that differs between the two daemons. */

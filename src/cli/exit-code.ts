@@ -73,7 +73,7 @@ export function failureOf(error: unknown): Failure {
   return {
     code: ours ? code : 'INTERNAL',
     message,
-    hint: hint ?? (ours ? '' : 'this is a fault of the program; please report it'),
+    hint: hint ?? (ours ? '' : 'this is a bug in kvs; please report it'),
     exitCode: exitCode ?? Exit.Refused,
     retryable: retryable ?? false,
     ...(oldestRevision !== undefined && { oldestRevision }),

@@ -16,7 +16,10 @@ export function rangeOf(
 ): { prefix: Bytes } | { start: Bytes; end: Bytes } {
   if ((options.start ?? options.end) === undefined) return { prefix: session.key(prefix) };
   if (prefix !== '') {
-    throw CommandError.usage('a prefix excludes --start and --end', 'leave one of them out');
+    throw CommandError.usage(
+      'a prefix cannot be combined with --start or --end',
+      'leave one of them out',
+    );
   }
   const start = session.key(options.start ?? '');
   const end = session.key(options.end ?? '');

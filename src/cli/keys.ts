@@ -23,5 +23,5 @@ export async function keysIn(client: KvsClient, name?: string): Promise<Keys> {
 export function refuseUnlessOrdered(isOrdered: boolean, option: string, value: unknown): void {
   if (value === undefined || isOrdered) return;
   const hint = 'name one with --namespace; `kvs-client namespace list` shows them';
-  throw CommandError.usage(`${option} goes with an ordered namespace`, hint);
+  throw CommandError.usage(`${option} requires an ordered namespace`, hint);
 }

@@ -63,7 +63,7 @@ export function wholeNumber(least: number, most: number): (text: string) => numb
 export function parseLeaseId(text: string): LeaseId {
   const id = parseInt64(text) ?? 0;
   if (id !== 0) return id;
-  throw new InvalidArgumentError('Write a decimal number of 64 bits with a sign, and not 0.');
+  throw new InvalidArgumentError('Write a signed 64-bit decimal number other than 0.');
 }
 
 /** Collects the values of an option that may be repeated. */
@@ -191,7 +191,10 @@ export async function applyConfig(command: Command, file: string): Promise<void>
 function applySetting(command: Command, file: string, name: string, value: unknown): void {
   const option = command.options.find(({ long }) => long === `--${name}`);
   if (option === undefined || ['config', 'version', 'help'].includes(name)) {
-    throw CommandError.usage(`${file}: there is no setting "${name}"`, 'names are those of flags');
+    throw CommandError.usage(
+      `${file}: there is no setting "${name}"`,
+      'settings have the names of the flags in --help',
+    );
   }
   const attribute = option.attributeName();
   const source = command.getOptionValueSource(attribute);

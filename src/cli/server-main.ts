@@ -201,12 +201,12 @@ export function main(argv: string[]): Promise<number> {
       if (options['dev'] === true) return { ...common, ...devSettings(program) };
       if (options['etcdListen'] !== undefined) {
         const hint = "a server answers etcd's API at the address of --listen";
-        throw CommandError.usage('--etcd-listen goes with --dev', hint);
+        throw CommandError.usage('--etcd-listen requires --dev', hint);
       }
       const named = options['leader'] ?? (process.env['KVS_URL'] || undefined);
       if (named === undefined) {
         const hint = 'give --leader HOST[:PORT], or --dev for a store without a cluster';
-        throw CommandError.usage('the view leader is not named', hint);
+        throw CommandError.usage('the address of the view leader is missing', hint);
       }
       const { addresses: leader, isSecure } = parseUrl(named, 'the URL of the view leader');
       if (isSecure && options['certsDir'] === undefined) {

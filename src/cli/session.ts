@@ -125,7 +125,7 @@ export class Session {
       return OF_CLUSTERS.includes(one.attributeName()) && this.rankOf(one.attributeName()) >= rank;
     });
     if (other !== undefined) {
-      throw CommandError.usage(`--data-dir does not go with ${other.long}`, 'leave one out');
+      throw CommandError.usage(`--data-dir cannot be combined with ${other.long}`, 'leave one out');
     }
     if (!existsSync(dataDir)) {
       if (dataDir === '' || checkNew === undefined) {

@@ -12,6 +12,8 @@ export function notifyManager(state: 'READY=1' | 'STOPPING=1', log: Logger): voi
   execFile('systemd-notify', [state], (error) => {
     if (error === null) return;
     const why = error.message.trim().replaceAll(/\s*\n\s*/g, ' ');
-    log.warn(`the service manager was not told ${state}: ${why}; use Type=exec instead of notify`);
+    log.warn(
+      `the service manager was not notified of ${state}: ${why}; use Type=exec instead of notify`,
+    );
   });
 }

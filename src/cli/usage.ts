@@ -80,10 +80,12 @@ export function misplacedFlag(
   const hint = 'write -- before keys and values that begin with "-"; nothing was done';
   if (ending.code === 'commander.version') {
     const hasCommand = argv.some((word) => childOf(program, word) !== undefined);
-    return hasCommand ? CommandError.usage('--version goes without a command', hint) : null;
+    return hasCommand
+      ? CommandError.usage('--version cannot be combined with a command', hint)
+      : null;
   }
   const command = pathOf(program).at(-1) ?? program;
   const hasArguments = command !== program && command.args.length > 1;
   if (ending.code !== 'commander.helpDisplayed' || !hasArguments) return null;
-  return CommandError.usage('--help and -h go without arguments', hint);
+  return CommandError.usage('--help and -h cannot be combined with arguments', hint);
 }

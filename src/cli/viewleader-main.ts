@@ -82,7 +82,8 @@ export function main(argv: string[]): Promise<number> {
     .addOption(
       setting(
         '--insecure-view-store',
-        'with certificates, accept a view store that strangers can write, and so become root',
+        'with certificates, accept a view store that unauthenticated callers can write, which ' +
+          'lets them become root',
       ),
     )
     .addOption(
@@ -166,7 +167,7 @@ export function main(argv: string[]): Promise<number> {
     .addOption(
       setting(
         '--slow-after <duration>',
-        'wait for a replica, far beyond that for the others, after which it leaves the write ' +
+        'delay from which a replica that is much slower than the others leaves the write ' +
           'path; or off',
       )
         .argParser(parseSlowAfter)
@@ -265,7 +266,10 @@ function placeOptions(
   const { dataDir, viewStore = dataDir, moveFrom, advertise, listen = USUAL_LISTEN } = options;
   // Settings are printed by --check-config.
   if ([viewStore, moveFrom].some((place) => /:\/\/.*@/.test(place))) {
-    throw CommandError.usage('the URL of a view store has credentials', 'give them by options');
+    throw CommandError.usage(
+      'the URL of a view store has credentials',
+      'pass the credentials as options instead',
+    );
   }
   if (moveFrom === viewStore) {
     throw CommandError.usage('--move-from names the view store itself', 'name the former store');
@@ -304,15 +308,18 @@ function settings(options: OptionValues): Omit<Settings, 'given'> {
   }
   if (heartbeatInterval * 2 > downAfter) {
     const what = '--heartbeat-interval is more than half of --down-after';
-    throw CommandError.usage(what, 'leave room for at least two heartbeats');
+    throw CommandError.usage(what, '--down-after must allow at least two heartbeats');
   }
   if (replaceAfter < downAfter) {
     const what = '--replace-after is shorter than --down-after';
-    throw CommandError.usage(what, 'a server is replaced after it is down');
+    throw CommandError.usage(
+      what,
+      'raise --replace-after: a server is replaced only after it counts as down',
+    );
   }
   const { policy, shards } = options;
   if ((policy === 'shards') !== (shards !== undefined)) {
-    const what = '--policy shards and --shards belong together';
+    const what = '--policy shards and --shards require each other';
     throw CommandError.usage(what, 'give both, or neither');
   }
   return {

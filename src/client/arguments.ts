@@ -162,7 +162,7 @@ export function either(kind: ArgumentCheck, one: string, others: readonly string
     if ((given[one] ?? false) === false) return null;
     const other = others.find((name) => (given[name] ?? false) !== false);
     if (other === undefined) return null;
-    return { path: `.${one}`, is: `is given beside ${other}`, accepted: 'one of the two' };
+    return { path: `.${one}`, is: `is given together with ${other}`, accepted: 'one of the two' };
   };
 }
 

@@ -111,14 +111,16 @@ export async function connect(
 function withUrl(given: string | undefined, options: ConnectOptions): ConnectOptions {
   const { addresses, gateways, tls } = options;
   if (given === undefined && (addresses ?? gateways) !== undefined) return options;
-  if (addresses !== undefined) throw invalid('options.addresses is given beside a URL', 'name one');
+  if (addresses !== undefined)
+    throw invalid('options.addresses is given together with a URL', 'name one');
   const url = (
     given ??
     (process.env['KVS_URL'] || process.env['KVS_LEADER'] || DEFAULT_ADDRESS)
   ).trim();
   if (!url.includes('://')) return { ...options, addresses: url };
   const { isSecure, ...named } = parseUrl(url, given === undefined ? 'KVS_URL' : 'the URL');
-  if (isSecure && tls === false) throw invalid('options.tls is false beside kvss://', 'name one');
+  if (isSecure && tls === false)
+    throw invalid('options.tls is false, but kvss:// requires TLS', 'name one');
   const namespace = options.namespace ?? named.namespace;
   const failFast = options.failFast ?? named.failFast;
   return { ...options, addresses: named.addresses, namespace, failFast, tls: tls ?? isSecure };
@@ -127,7 +129,7 @@ function withUrl(given: string | undefined, options: ConnectOptions): ConnectOpt
 function credentialsIn({ tls = false, token }: ConnectOptions): Credentials {
   const { directory, user, ...pems }: TlsOptions = typeof tls === 'boolean' ? {} : tls;
   if (user !== undefined && token !== undefined) {
-    const why = 'options.tls.user is given beside token; accepted: one of the two';
+    const why = 'options.tls.user is given together with token; accepted: one of the two';
     throw invalid(why, 'leave out `user`: a token names its user');
   }
   return credentialsOf({

@@ -37,7 +37,7 @@ export class TokenScope {
   /** Throws `WRONG_CLUSTER` unless `what`, which has this origin, is of the cluster. */
   assertCluster(clusterId: string, what: string, hint: string): void {
     if (clusterId === this.clusterId) return;
-    const why = `${what} is of another cluster: ${this.clusterId}, not ${clusterId}`;
+    const why = `${what} belongs to another cluster: ${this.clusterId}, not ${clusterId}`;
     throw KvsError.ofCode(Code.WrongCluster, why, hint);
   }
 
@@ -45,7 +45,7 @@ export class TokenScope {
   assertEquals(wanted: TokenScope, what: string, hint: string): void {
     this.assertCluster(wanted.clusterId, what, hint);
     if (this.namespace === wanted.namespace) return;
-    const why = `${what} is of another namespace, or of a deleted one with this name`;
+    const why = `${what} belongs to another namespace, or to a deleted one with this name`;
     throw KvsError.ofCode(Code.WrongNamespace, why, hint);
   }
 }

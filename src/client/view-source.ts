@@ -66,7 +66,7 @@ export class ViewSource extends ViewCache {
     this.entries = leaders;
     this.gateways = server === '' ? [] : parseAddresses(server, null);
     if (leaders.length + this.gateways.length === 0) {
-      throw KvsError.ofCode(Code.Invalid, 'neither a view leader nor a server is named');
+      throw KvsError.ofCode(Code.Invalid, 'no address of a view leader or a server is given');
     }
     const finder = new LeaderFinder({
       addresses: [...leaders, ...this.gateways],

@@ -108,7 +108,7 @@ export async function readJson(request: IncomingMessage): Promise<unknown> {
   } catch {
     // The connection has ended, or the text is no JSON.
   }
-  throw KvsError.ofCode(Code.Invalid, 'the request is not JSON of a call');
+  throw KvsError.ofCode(Code.Invalid, 'the request is not a valid call in JSON');
 }
 
 /** Most characters of a request outside its strings. */

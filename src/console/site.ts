@@ -89,9 +89,16 @@ export class ConsoleSite implements Site {
   serve(path: string, request: IncomingMessage, response: ServerResponse): void {
     this.route(path, request, response).catch((error: unknown) => {
       if (error instanceof KvsError) return sendRefusal(response, error);
-      this.host.log.error({ err: error }, 'a call of the console has failed by a fault');
+      this.host.log.error(
+        { err: error },
+        'a call of the console has failed with an internal error',
+      );
       const hint = 'see the log of the view leader, and please report it';
-      sendRefusal(response, { code: 'INTERNAL', message: 'the console has a fault', hint });
+      sendRefusal(response, {
+        code: 'INTERNAL',
+        message: 'the console has an internal error',
+        hint,
+      });
     });
   }
 
@@ -194,7 +201,7 @@ async function checkToken({ views }: ApiClient): Promise<void> {
     if (!(error instanceof KvsError) || error.code !== 'UNAVAILABLE') throw error;
     throw KvsError.ofCode(
       Code.Unavailable,
-      'this standby does not know the token as valid, and reaches no active view leader',
+      'this standby cannot verify the token, and reaches no active view leader',
       'sign in with another token, or read `/readyz` of this port, which needs none',
     );
   }

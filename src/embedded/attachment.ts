@@ -40,7 +40,7 @@ const CRASH_TEXT = 2000;
 const IF_IN_USE =
   'stop the process that serves it; processes can share a store if they run on one machine, and ' +
   'its file system supports Unix sockets';
-const IF_SILENT = 'continue that process with SIGCONT if it is stopped, or end it with SIGKILL';
+const IF_SILENT = 'continue that process with SIGCONT if it is stopped, or kill it with SIGKILL';
 const IF_SLOW =
   'check the disk and the load of the machine; for a large store, raise the option `openTimeoutMs`';
 

@@ -88,7 +88,7 @@ export class Daemon extends Child {
     const portsFile = join(this.directory, 'ports.json');
     const isReady = (): boolean => {
       if (!this.alive)
-        throw new Error(`${this.name} ended at its start${this.spawnError}\n${this.logTail()}`);
+        throw new Error(`${this.name} exited during startup${this.spawnError}\n${this.logTail()}`);
       return existsSync(portsFile);
     };
     await waitFor(`${this.name} to be ready`, deadlineMs, isReady, READY_POLL_MS);
@@ -115,7 +115,7 @@ export async function waitFor(
   while (!(await condition())) {
     const waitedMs = clock.now() - start;
     if (waitedMs > deadlineMs) {
-      throw new Error(`waited ${deadlineMs / 1000} s in vain for ${what}`);
+      throw new Error(`timed out after ${deadlineMs / 1000} s waiting for ${what}`);
     }
     await sleep(Math.min(POLL_MS.most, Math.max(leastMs, waitedMs * POLL_SHARE)));
   }

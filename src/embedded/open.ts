@@ -80,8 +80,8 @@ const BACKUP_OPTIONS = fields<BackupOptions>({
 /**
  * Opens a durable store, and returns its client. All calls with one directory, from any process,
  * share one store. It runs in a process of its own, which is started again if it is killed, and
- * ends with its last user: the last `close` releases the directory. If the disk fails, the store
- * stops, and all calls fail with `FAILED` or `DAMAGED`.
+ * exits when its last client closes: the last `close` releases the directory. If the disk fails,
+ * the store stops, and all calls fail with `FAILED` or `DAMAGED`.
  *
  * Fails with `IN_USE` if a process that cannot be reached serves the directory, with
  * `NOT_STANDALONE` if it has grown into a cluster, with `UNAVAILABLE` after `openTimeoutMs`, and

@@ -249,7 +249,7 @@ export async function makeDirectory(path: string): Promise<string> {
     if (foreign.length > 0 && !existsSync(join(path, SERVER, 'identity'))) {
       throw KvsError.ofProcess(
         'NOT_A_DATA_DIRECTORY',
-        `${path} holds other things (${foreign.slice(0, 3).join(', ')}); nothing was changed`,
+        `${path} contains other files (${foreign.slice(0, 3).join(', ')}); nothing was changed`,
         'name an empty or a new directory, or one that `open` or --dev has made',
       );
     }

@@ -118,7 +118,7 @@ function checkAlone(directory: string, view: View | null, server: DirectoryIdent
       : `its ${members.length === 0 ? 'view' : 'server'} is missing or has moved`;
   throw KvsError.ofProcess(
     'NOT_STANDALONE',
-    `${directory} is not a whole store, because ${why}; nothing was changed`,
+    `${directory} is not a standalone store, because ${why}; nothing was changed`,
     'serve it with kvs-viewleader and kvs-server, and connect to that cluster',
   );
 }

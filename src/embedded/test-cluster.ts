@@ -35,21 +35,24 @@ export interface TestCluster extends AsyncDisposable {
   /** Returns a new client. Closing the cluster closes it, too. */
   connect(options?: ConnectOptions): Promise<KvsClient>;
   /**
-   * Brings back killed and paused servers, deletes the keys of all namespaces, and ends all leases
-   * and locks. The namespaces stay, so clients and their handles continue to work.
+   * Restarts killed servers, resumes paused ones, deletes the keys of all namespaces, and revokes
+   * all leases and locks. The namespaces stay, so clients and their handles continue to work.
    */
   reset(): Promise<void>;
   /** Returns the number of the server that takes the writes of a key. */
   primaryOf(key: Bytes, options?: { readonly namespace?: string | undefined }): Promise<number>;
-  /** Ends a server with SIGKILL, as a crash does. */
+  /** Kills a server with SIGKILL, as a crash does. */
   kill(server: number): Promise<void>;
   /** Freezes a server with SIGSTOP. Its connections stay open and silent. */
   pause(server: number): Promise<void>;
-  /** Continues a paused server. Unless another one is away, waits until all copies are in sync. */
+  /**
+   * Resumes a paused server. Unless another one is killed or paused, waits until all copies are in
+   * sync.
+   */
   resume(server: number): Promise<void>;
   /** Starts a server again with its data, after killing it if it runs. Waits like `resume`. */
   restart(server: number): Promise<void>;
-  /** Ends all processes and removes their data. Closing again is allowed. */
+  /** Stops all processes and removes their data. Closing again is allowed. */
   close(): Promise<void>;
 }
 

@@ -109,7 +109,7 @@ export class AddressChecks {
   private async identified(address: string, timeoutMs: number): Promise<IdentifyResponse | string> {
     const known = this.running.get(address);
     if (known !== undefined) return known;
-    if (this.running.size >= MOST_CHECKS) return 'it connects to many other servers at present';
+    if (this.running.size >= MOST_CHECKS) return 'too many address checks are running';
     const trying = identify(address, timeoutMs, this.credentials);
     this.running.set(address, trying);
     try {

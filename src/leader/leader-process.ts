@@ -149,7 +149,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     // The view of a standby may be old.
     protocol: () => (gate.driver === null ? 0 : protocolOf(gate.view)),
     limits: clientLimitsOf(undefined, audit),
-    onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
+    onFault: (error) =>
+      log.error({ err: error }, 'a connection was closed after an internal error'),
   });
   try {
     standalone?.check(

@@ -155,7 +155,7 @@ function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View):
   page.gauge('kvs_warnings', 'Warnings of kvs-client status', status && status.warnings.length);
   page.gauge(
     'kvs_backup_age_seconds',
-    'Time since the instant of the last good backup; no series before the first one',
+    'Time since the snapshot of the last successful backup; no series before the first one',
     status?.backupMs ? Math.max(0, Date.now() - status.backupMs) / 1000 : null,
   );
 }

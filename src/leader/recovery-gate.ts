@@ -23,7 +23,7 @@ export class RecoveryGate {
   /** Null until the process listens, because the election needs its address. */
   elected: ElectionDriver | null = null;
   /** For people: what the recovery waits for. */
-  waitsFor = 'the view leader waits for the servers to bring their views';
+  waitsFor = 'the view leader waits for the servers to send their views';
 
   constructor(
     private readonly recovery: ViewRecovery | null,
@@ -50,8 +50,8 @@ export class RecoveryGate {
     }
     if (election.record.loss === '') return '';
     return (
-      `the view store has gone back in time (${election.record.loss}), so the view cannot ` +
-      'change; the servers continue with theirs; start one view leader with --recover'
+      `the view store has reverted to an older state (${election.record.loss}), so the view ` +
+      'cannot change; the servers continue with theirs; start one view leader with --recover'
     );
   }
 

@@ -346,7 +346,12 @@ async function register(
   const certificate = role === Role.Trusted ? null : name;
   const answer = await driver.register(request, certificate);
   if (answer === null) {
-    done(unavailableError('UNAVAILABLE', 'the view leader has lost its store or its role'));
+    done(
+      unavailableError(
+        'UNAVAILABLE',
+        'the view leader has lost access to its store, or is no longer active',
+      ),
+    );
     return;
   }
   if (!answer.ok) {

@@ -109,7 +109,7 @@ async function makeDirectory(path: string): Promise<void> {
   const found = foreign.slice(0, 3).join(', ');
   throw KvsError.ofProcess(
     'NOT_A_DATA_DIRECTORY',
-    `${path} holds other things (${found}) and no view; nothing was changed`,
+    `${path} contains other files (${found}) and no view; nothing was changed`,
     'name the directory of the view leader, or an empty one, with --data-dir',
   );
 }

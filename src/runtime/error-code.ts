@@ -29,7 +29,7 @@ export type ProcessErrorCode =
   | 'MOVE_REFUSED'
   /** `--recover` was given, but the view store has a view. */
   | 'NOTHING_TO_RECOVER'
-  /** The directory holds other things. */
+  /** The directory contains other files. */
   | 'NOT_A_DATA_DIRECTORY'
   /** The store has grown into a cluster, or a part of its directory is missing. */
   | 'NOT_STANDALONE'
@@ -46,7 +46,7 @@ export type ProcessErrorCode =
   /** The view store cannot be used. */
   | `VIEW_STORE_${StoreProblem}`;
 
-/** Why etcd or Kubernetes cannot be used. Only `UNAVAILABLE` can end without an operator. */
+/** Why etcd or Kubernetes cannot be used. Only `UNAVAILABLE` can resolve without an operator. */
 export type StoreProblem =
   | 'UNAVAILABLE'
   | 'SETTINGS'
@@ -78,7 +78,7 @@ export type BackupErrorCode =
 
 /** Failures that the command lines detect. */
 export type CommandErrorCode =
-  /** The file is no backup, or is damaged. */
+  /** The file is not a backup, or is damaged. */
   | 'BAD_BACKUP'
   /** The file cannot be imported. */
   | 'BAD_FILE'

@@ -45,7 +45,7 @@ const CHECKPOINT_WHEN_SHORT_MS = 5_000;
 const STEPS = 16;
 /** An operation is refused if it has waited for its turn longer than this and than its timeout. */
 const LEAST_WAIT_MS = 500;
-const WAITED = refused(Code.Overloaded, 'the timeout ended in the queue of a busy server');
+const WAITED = refused(Code.Overloaded, 'the request timed out in the queue of a busy server');
 /** Up to this number, acknowledgements leave in a frame of their own. */
 const FEW_MESSAGES = 2;
 /** A forwarded operation whose link broke is routed again after this time. */

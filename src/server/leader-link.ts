@@ -276,7 +276,7 @@ export class LeaderLink {
     if (isOther) {
       absence.report(
         'error',
-        `refused by the view leader, serving on without it: ${error.details}`,
+        `refused by the view leader, continuing to serve without it: ${error.details}`,
       );
     }
     this.problem = error.reason;

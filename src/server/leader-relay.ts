@@ -59,7 +59,8 @@ export function leaderRelay(
       const channel = leader();
       const owner = ownerOf(senderOf(call));
       if (DIRECT.has(name)) done(notLeader());
-      else if (channel === null) done(unavailableError('UNAVAILABLE', 'this server just starts'));
+      else if (channel === null)
+        done(unavailableError('UNAVAILABLE', 'this server is still starting'));
       else if (!(channel instanceof Channel)) done(channel);
       else if (!open.hasCapacity(owner)) done(serviceError(Code.Overloaded, open.refusal(owner)));
       else {

@@ -97,7 +97,7 @@ export class OwnAddress {
         problem.resolve();
         return host;
       } catch (error) {
-        const what = `waiting for a way to the view leader at ${this.leaders.join(', ')}`;
+        const what = `waiting for a network route to the view leader at ${this.leaders.join(', ')}`;
         problem.report('info', `${what}: ${String(error)}`);
         problem.report('warn', `${what}: ${String(error)}`, WARN_MS);
       }

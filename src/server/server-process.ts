@@ -183,7 +183,8 @@ export class ServerProcess {
         acceptsHost: (host) => this.acceptsHost(host),
         mostCalls: (options.etcd ?? ETCD_DEFAULTS).jsonCalls,
       }),
-      onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
+      onFault: (error) =>
+        log.error({ err: error }, 'a connection was closed after an internal error'),
     });
     this.own = new OwnAddress(options, leaders, this.listener, log);
   }
@@ -239,7 +240,7 @@ export class ServerProcess {
     const { readiness, serving, link } = this;
     if (serving && readiness !== null) return readiness.look();
     const waits = `it waits for the view leader at ${this.leaders.join(', ')}: ${link?.problem}`;
-    const starts = link === null ? 'it starts, and reads its log' : waits;
+    const starts = link === null ? 'it is starting, and replaying its log' : waits;
     return { obstacles: [this.isStopping ? 'it is stopping' : starts], limits: [] };
   }
 
@@ -485,7 +486,7 @@ export class ServerProcess {
     const next =
       kind === 'lost'
         ? 'write or delete it, unless it is ordered: see "Lost keys" in docs/troubleshooting.md'
-        : 'other replicas are asked for a copy';
+        : 'a copy is requested from other replicas';
     this.options.log.error({ bucket }, `${detail}; ${next}`);
   }
 

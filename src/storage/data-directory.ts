@@ -133,7 +133,7 @@ export class DataDirectory {
     const incarnation = this.current.incarnation + 1;
     if (incarnation > MAX_INCARNATION) {
       const message =
-        `${this.path} was opened ${MAX_INCARNATION} times, the most there can be. Its data is ` +
+        `${this.path} was opened ${MAX_INCARNATION} times, which is the limit. Its data is ` +
         'kept. If other servers have its data, start a new server with another directory.';
       throw new StorageError('EXHAUSTED', message);
     }
@@ -208,8 +208,9 @@ async function checkContents(path: string): Promise<void> {
     throw damagedIdentity(path, 'it is missing');
   }
   const message =
-    `${path} holds other things (${foreign.slice(0, 3).join(', ')}) and no file "${IDENTITY}", ` +
-    'so it is not a data directory. Nothing was changed. Name an empty or a new directory.';
+    `${path} contains other files (${foreign.slice(0, 3).join(', ')}) and no file ` +
+    `"${IDENTITY}", so it is not a data directory. Nothing was changed. Name an empty or a ` +
+    'new directory.';
   throw new StorageError('NOT_A_DATA_DIRECTORY', message);
 }
 
@@ -242,8 +243,8 @@ function parseIdentity(path: string, text: string): Stored {
   const versions = clusterId === '' ? ownVersions(BUILD.oldestProtocol) : versionsIn(path, fields);
   checkProtocol(path, versions.build, versions.protocol);
   checkFormat('data directory', path, format);
-  if (typeof id !== 'string' || id === '') throw damagedIdentity(path, 'id is not a text');
-  if (typeof clusterId !== 'string') throw damagedIdentity(path, 'cluster_id is not a text');
+  if (typeof id !== 'string' || id === '') throw damagedIdentity(path, 'id is not a string');
+  if (typeof clusterId !== 'string') throw damagedIdentity(path, 'cluster_id is not a string');
   if (!isCount(ordinal)) throw damagedIdentity(path, 'ordinal is not a number');
   if (!isCount(incarnation)) throw damagedIdentity(path, 'incarnation is not a number');
   return [{ id, clusterId, ordinal, incarnation }, versions];

@@ -451,7 +451,7 @@ export class Storage {
     } catch (error) {
       if (error instanceof StorageError) throw error;
       const cause = toError(error);
-      const what = `The stop could not be completed: ${cause.message}.`;
+      const what = `The shutdown could not be completed: ${cause.message}.`;
       const kept = 'What was acknowledged is in the log.';
       throw new StorageError('FAILED', `${what} ${kept} ${remedyFor(cause)}`, { cause });
     } finally {

@@ -65,7 +65,7 @@ export function isWildcard(host: string): boolean {
 export function checkAdvertised(text: string, defaultPort: number | null): void {
   const [host, port] = parseAddress(text, defaultPort);
   if (port !== 0 && !isWildcard(host)) return;
-  const why = port === 0 ? 'port 0 is no port' : `${host} names no machine`;
+  const why = port === 0 ? 'port 0 is not a fixed port' : `${host} does not identify a machine`;
   throw KvsError.ofCode(
     Code.Invalid,
     `no process can connect to "${text}": ${why}; give this machine's HOST[:PORT] (--advertise)`,

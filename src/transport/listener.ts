@@ -235,7 +235,8 @@ export class Listener implements ServiceHost {
   /** Closes every connection now and accepts no more. */
   cut(): void {
     this.server.close();
-    for (const connection of this.connections.values()) connection.close('the server stops');
+    for (const connection of this.connections.values())
+      connection.close('the server is shutting down');
     this.places.close();
   }
 
@@ -287,7 +288,9 @@ export class Listener implements ServiceHost {
       this.dismiss(yielding);
       // An idle one may be about to make its call. `Places` closes it when the port is full.
       if (!this.isIdle(yielding))
-        this.connections.get(yielding)?.close('another client needs the connection');
+        this.connections
+          .get(yielding)
+          ?.close('the connection limit is reached, and another client needs a connection');
     }
     this.known.set(socket, { sender, owner });
     const holders = getOrAdd(this.owned, owner, () => new Holders(this.isIdle));

@@ -60,7 +60,10 @@ function answer(request: Request, registry: FileRegistry, services: readonly str
     case 'fileContainingSymbol':
       return fileAnswer(registry, fileOf(registry, ask.value), ask.value);
     default:
-      return failure(status.UNIMPLEMENTED, 'only files and services can be asked for');
+      return failure(
+        status.UNIMPLEMENTED,
+        'reflection supports only requests for files and services',
+      );
   }
 }
 

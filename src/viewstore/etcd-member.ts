@@ -172,7 +172,9 @@ function send<Request, Response>(
     };
     const onEnd = (error: CallError | null): void => {
       signal.removeEventListener('abort', cancel);
-      resolve(error ?? last ?? new CallError(STATUS.INTERNAL, 'the call ended without an answer'));
+      resolve(
+        error ?? last ?? new CallError(STATUS.INTERNAL, 'the call was closed without an answer'),
+      );
     };
     const call = channel.stream(method, { fields }, { onMessage, onEnd });
     signal.addEventListener('abort', cancel);

@@ -30,8 +30,8 @@ export const ETCD_HINT =
   'etcd files of `kvs-client cert create-cluster`';
 
 const UNLISTED =
-  'denies its member list to this user, so only the given addresses were tried for strangers; ' +
-  'check that the peer port of every member has --peer-client-cert-auth';
+  'denies its member list to this user, so only the given addresses were tested for ' +
+  'unauthenticated access; check that the peer port of every member has --peer-client-cert-auth';
 
 /** `refused`: in the handshake. `denied`: by etcd's permissions. */
 type Outcome = 'served' | 'refused' | 'denied' | 'unknown';
@@ -80,7 +80,10 @@ export class EtcdProbes {
     }
     if (!(await this.probed.get(member)!.isKnown)) {
       this.probed.delete(member);
-      throw unavailable(this.store, `could not try whether ${member.address} refuses strangers`);
+      throw unavailable(
+        this.store,
+        `could not test whether ${member.address} refuses unauthenticated callers`,
+      );
     }
     await (this.first ??= this.survey(member).catch((error: unknown) => {
       this.first = null;

@@ -30,7 +30,9 @@ export async function moveView(
       continue;
     }
     if (isShared && bytes.length > FULL_RECORD_BYTES) {
-      const why = `the view has ${bytes.length} bytes, and ${to.name} takes ${FULL_RECORD_BYTES}`;
+      const why =
+        `the view has ${bytes.length} bytes, and ${to.name} accepts at most ` +
+        `${FULL_RECORD_BYTES}`;
       throw refusal(why, 'remove users or permissions');
     }
     await from.write(former.version, bytes, AbortSignal.timeout(CALL_MS));

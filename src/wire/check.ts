@@ -183,7 +183,7 @@ class Check {
       }
       single += 1;
       if (single > REPEATED * shape.fields.length + OTHERS) {
-        throw new WireError(`${shape.name} has the same fields again and again`);
+        throw new WireError(`${shape.name} repeats the same fields too often`);
       }
       if (field?.wire === wire) {
         this.value(field, range);
@@ -193,7 +193,7 @@ class Check {
         input.skip(tag);
       }
     }
-    if (input.at > end) throw new WireError('the message ends too early');
+    if (input.at > end) throw new WireError('the message is truncated');
     if ((met & shape.needed) !== shape.needed) throw missing(shape, met);
   }
 
@@ -286,7 +286,7 @@ function numberAt(input: ProtobufReader): number {
   }
   value = 0;
   for (let factor = 1; factor <= LAST_FACTOR; factor *= 128) {
-    if (input.at >= end) throw new WireError('the message ends too early');
+    if (input.at >= end) throw new WireError('the message is truncated');
     const byte = buffer[input.at++] ?? 0;
     value += (byte & 0x7f) * factor;
     if (byte < 0x80) return value;

@@ -166,7 +166,7 @@ export function readRequest(
     if (tag === Tag.operations) {
       const end = input.lengthEnd();
       if (bounds.length === 2 * MOST.operations) {
-        throw new WireError(`a frame has at most ${MOST.operations} operations`);
+        throw new WireError(`a frame must have at most ${MOST.operations} operations`);
       }
       bounds.push(input.at, end);
       input.at = end;
@@ -193,7 +193,7 @@ export function readRequest(
 function clientOf(input: ProtobufReader): ClientId {
   const client = input.client();
   if (client === '' || client.length === CLIENT_ID_BYTES) return client;
-  throw new WireError(`a client id has ${CLIENT_ID_BYTES} bytes, not ${client.length}`);
+  throw new WireError(`a client id must have ${CLIENT_ID_BYTES} bytes, not ${client.length}`);
 }
 
 function fail(why: OutOfRange): never {

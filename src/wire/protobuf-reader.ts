@@ -63,7 +63,7 @@ export class ProtobufReader {
     }
     this.at += 4;
     for (let factor = 2 ** 28; factor <= LAST_FACTOR; factor *= 128) {
-      if (this.at >= end) throw new WireError('the message ends too early');
+      if (this.at >= end) throw new WireError('the message is truncated');
       const byte = buffer[this.at++]!;
       value += (byte & 0x7f) * factor;
       if (byte >= 0x80) continue;
@@ -77,14 +77,14 @@ export class ProtobufReader {
     const { buffer, at: start } = this;
     const end = Math.min(this.end, start + INT64_BYTES);
     while (this.at < end) if (buffer[this.at++]! < 0x80) return readInt64(buffer, start, this.at);
-    throw new WireError('a number has no end');
+    throw new WireError('a varint is not terminated');
   }
 
   /** Reads the length of a field of bytes and returns where the field ends. */
   lengthEnd(): number {
     const length = this.varint();
     const end = this.at + length;
-    if (end > this.end) throw new WireError('the message ends too early');
+    if (end > this.end) throw new WireError('the message is truncated');
     return end;
   }
 
@@ -174,7 +174,7 @@ export class ProtobufReader {
       default:
         throw new WireError(`a field has the unknown wire type ${tag & 7}`);
     }
-    if (this.at > this.end) throw new WireError('the message ends too early');
+    if (this.at > this.end) throw new WireError('the message is truncated');
   }
 
   private isAt(bytes: Buffer, start: number, end: number): boolean {

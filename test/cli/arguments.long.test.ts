@@ -109,7 +109,7 @@ test.each([
   [['set', 'k', 'v\uFFFD'], 'argument 3 is not UTF-8'],
   [['txn', '--do', 'put k\uFFFD v'], 'argument 3 is not UTF-8'],
   [['--namespace', 'carts', 'backup', 'file'], '`backup` does not use --namespace'],
-  [['restore', 'file', '--as', 'carts'], '--as goes with --namespace'],
+  [['restore', 'file', '--as', 'carts'], '--as requires --namespace'],
   [['--key-format', 'hex', 'elect', '00', 'v'], '`elect` does not use --key-format'],
   [['view', '--watch', 'change', '--servers', '1'], '`view change` does not use --watch'],
   [['lock', '--ttl', '5s', 'list'], '`lock list` does not use --ttl'],

@@ -148,7 +148,7 @@ test('ok-to-stop refuses a primary whose secondaries do not hear each other (M3)
   }));
   const fakes = { client, status: { ...status, members } };
   const { code, stdout } = await kvsClient(['server', 'ok-to-stop', '1'], fakes);
-  expect([code, stdout]).toEqual([4, expect.stringContaining('servers 2 and 3 do not hear')]);
+  expect([code, stdout]).toEqual([4, expect.stringContaining('servers 2 and 3 cannot reach')]);
   expect((await kvsClient(['server', 'ok-to-stop', '2'], fakes)).code).toBe(0);
 });
 

@@ -10,7 +10,7 @@ const server = 'kvs-server.js';
 const leader = 'kvs-viewleader.js';
 
 test.each([
-  [server, [], 'the view leader is not named'],
+  [server, [], 'the address of the view leader is missing'],
   [server, ['--leader', 'a', '--weight', '0'], '--weight'],
   [server, ['--leader', 'a', '--memory', '1MiB'], '--memory'],
   [server, ['--leader', 'a', 'b'], "unknown command 'b'"],
@@ -24,7 +24,7 @@ test.each([
   [server, ['--dev', '--leader', 'a'], '--dev does not take --leader'],
   [server, ['--dev', '--certs-dir', 'a'], '--dev does not take --certs-dir'],
   [server, ['--dev', '--etcd-listen', '0.0.0.0'], 'accept that with --insecure'],
-  [server, ['--leader', 'a', '--etcd-listen', 'b'], '--etcd-listen goes with --dev'],
+  [server, ['--leader', 'a', '--etcd-listen', 'b'], '--etcd-listen requires --dev'],
   [server, ['--dev', '--listen', '0.0.0.0'], 'accept that with --insecure'],
   [leader, ['--policy', 'chance'], '--policy'],
   [leader, ['--etcd-user', 'kvs:secret'], '--etcd-password-file'],

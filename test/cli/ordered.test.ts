@@ -71,7 +71,7 @@ describe('keys', () => {
   test('options for the history are refused elsewhere', async () => {
     const told = await kvsClient(['get', 'port', '--at', '7'], { client: {} });
     expect(told).toMatchObject({ code: 2 });
-    expect(told.stderr).toContain('--at goes with an ordered namespace');
+    expect(told.stderr).toContain('--at requires an ordered namespace');
   });
 });
 

@@ -469,7 +469,7 @@ describe('users', () => {
   });
 
   test('are not reached if the new name of their namespace is invalid', () => {
-    expect(() => usersIn(other, { namespace: 'orders', as: 'A B' })).toThrow('cannot name');
+    expect(() => usersIn(other, { namespace: 'orders', as: 'A B' })).toThrow('is not a valid name');
   });
 
   test('do not get back what their own cluster has revoked, unless that is replaced', () => {

@@ -88,7 +88,7 @@ describe('CSV', () => {
   test('a quote without end is reported, and the rows before it are read', async () => {
     expect(await rowsOf('id,a\n1,x\n2,"y\n3,z\n', 'csv')).toEqual([
       { line: 2, key: '1', value: '{"id":"1","a":"x"}' },
-      { line: 3, problem: 'a quote that opens here or later has no end' },
+      { line: 3, problem: 'a quote that opens here or later is not closed' },
     ]);
   });
 
@@ -113,8 +113,8 @@ describe('NDJSON', () => {
       '1',
       'not a JSON object in UTF-8',
       'not a JSON object in UTF-8',
-      '"id" is neither a text nor a whole number',
-      '"id" is neither a text nor a whole number',
+      '"id" is neither a string nor a whole number',
+      '"id" is neither a string nor a whole number',
       'not a JSON object in UTF-8',
       'two',
     ]);

@@ -41,7 +41,7 @@ describe('words', () => {
   ])('%s', (line, words) => expect(wordsOf(line)).toEqual(words));
 
   test('an open quote is refused; an escaped word is read unchanged', () => {
-    expect(() => wordsOf(`get 'a`)).toThrow('has no end');
+    expect(() => wordsOf(`get 'a`)).toThrow('unclosed quote');
     const word = `a b'"\\c`;
     expect(wordsOf(escaped(word))).toEqual([word]);
   });

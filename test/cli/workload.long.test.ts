@@ -167,9 +167,9 @@ describe('mixes', () => {
 
   test('other text is refused with its line', () => {
     expect(() => cacheMixes('cluster,key_bytes,value_bytes,operations\na,1,1,fly:1\n')).toThrow(
-      'line 2: "fly:1" is no operation with its share',
+      'line 2: "fly:1" is not an operation with its share',
     );
-    expect(() => cacheMixes('id,name\n1,x\n')).toThrow('line 2 does not tell');
+    expect(() => cacheMixes('id,name\n1,x\n')).toThrow('line 2 does not specify');
   });
 });
 
@@ -354,8 +354,8 @@ describe('kvs-client bench', () => {
   test('what is meant must be clear', async () => {
     const refusals = [
       [['--workload', 'g'], 'there is no workload "g"'],
-      [['--workload', 'a', '--mix', 'x'], '--mix names a line of a file'],
-      [['--workload', 'data/production-cache-workloads.csv'], 'which mix is meant'],
+      [['--workload', 'a', '--mix', 'x'], '--mix requires a file with workloads'],
+      [['--workload', 'data/production-cache-workloads.csv'], 'the file has several mixes'],
       [['--workload', 'data/navaids.csv', '--mix', 'x'], 'holds no mixes'],
       [['--value-size', '2MiB'], 'A value has from 1 byte to 1.5MiB'],
     ] as const;

@@ -270,9 +270,9 @@ test('of two options that exclude each other, none is ignored', async () => {
   const { KvsClient: client } = await subjects();
   cutOff();
   const config = client.namespace('config', { kind: 'ordered' });
-  await expect(config.set('k', 'v', { ttlMs: 1, lease: 2 })).rejects.toThrow(/beside/);
+  await expect(config.set('k', 'v', { ttlMs: 1, lease: 2 })).rejects.toThrow(/together with/);
   const identities = { tls: { directory: 'certs', user: 'ann' }, token: 'bob.1' };
-  await expect(library.connect(identities)).rejects.toThrow(/user is given beside token/);
+  await expect(library.connect(identities)).rejects.toThrow(/user is given together with token/);
 });
 
 test('right arguments pass the checks', async () => {
@@ -296,7 +296,7 @@ describe('a write without the condition that its caller meant is refused', () =>
   const both = { ifAbsent: true, ifVersion: 0 };
   test.each([
     ['an undefined version', undefinedVersion, /ifVersion is of type undefined; /],
-    ['two conditions', both, /ifVersion is given beside ifAbsent; /],
+    ['two conditions', both, /ifVersion is given together with ifAbsent; /],
   ])('%s', async (_, condition, message) => {
     const { KvsClient: client } = await subjects();
     cutOff();

@@ -204,7 +204,7 @@ describe('the failure detector', () => {
     detector.heard(4, 5000);
     const { down, brake } = detector.look([1, 2, 3, 4], [], none, 5000);
     expect(down).toEqual([]);
-    expect(brake).toMatch(/3 of 4 servers vanished/);
+    expect(brake).toMatch(/3 of 4 servers stopped sending heartbeats/);
   });
 
   test('servers that say goodbye go at once, also all together', () => {
@@ -216,7 +216,7 @@ describe('the failure detector', () => {
     // The others are still silent.
     const one = detector.look([1, 2, 3], [], { ...none, leaving: new Set([1]) }, 5000);
     expect(one.down).toEqual([1]);
-    expect(one.brake).toMatch(/2 of 3 servers vanished/);
+    expect(one.brake).toMatch(/2 of 3 servers stopped sending heartbeats/);
   });
 });
 

@@ -110,7 +110,10 @@ describe('a client that does not read', () => {
       await turns(1);
     }
     expect(refusals).toMatchObject([
-      { code: status.RESOURCE_EXHAUSTED, details: 'the answers on this stream are not read' },
+      {
+        code: status.RESOURCE_EXHAUSTED,
+        details: 'the client does not read the answers on this stream',
+      },
     ]);
     // What it asks now is not carried out any more.
     send(greedy, frameOf(3));

@@ -28,7 +28,7 @@ test.each([
 });
 
 test.each([
-  [{ cert: 'a.crt' }, 'belong together'],
+  [{ cert: 'a.crt' }, 'require each other'],
   [{ cacert: '/absent/ca.crt' }, 'cannot read /absent/ca.crt'],
   [{ user: 'kvs' }, 'no password'],
   [{ user: `kvs:${SECRET}` }, 'no password'],

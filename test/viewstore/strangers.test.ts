@@ -68,7 +68,7 @@ test('an etcd that admits a stranger and then closes the connection has not refu
     {},
   );
   try {
-    await expect(store.read(AbortSignal.timeout(50_000))).rejects.toThrow('could not try whether');
+    await expect(store.read(AbortSignal.timeout(50_000))).rejects.toThrow('could not test whether');
   } finally {
     await store.close();
     etcd.close();

@@ -153,7 +153,7 @@ test('what passes the check can be decoded', () => {
 test('a field that is there once cannot be repeated a million times', () => {
   const repeated = Buffer.alloc(1_000_000);
   for (let at = 0; at < repeated.length; at += 2) repeated[at] = 10;
-  expect(String(refusalOf('GetRequest', repeated))).toContain('again and again');
+  expect(String(refusalOf('GetRequest', repeated))).toContain('the same fields too often');
 });
 
 test('the view of the largest cluster is none too large', () => {

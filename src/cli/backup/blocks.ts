@@ -57,7 +57,7 @@ export async function* blocksOf(
   }
   // If not even the first block is complete, the file may be anything.
   if (at === 0) throw damaged();
-  if (held > 0) throw badBackup(`${source.name} is not complete: it ends within a block`);
+  if (held > 0) throw badBackup(`${source.name} is not complete: it is truncated within a block`);
 }
 
 function checkVersions(name: string, { format, build, view }: BackupHeader): void {

@@ -85,7 +85,7 @@ export class ClusterSnapshot {
   async view(): Promise<View> {
     const view = await this.calls.wholeView(this.epoch);
     if (view.rows.length === this.parts.flatMap(({ buckets }) => buckets).length) return view;
-    throw new SnapshotGone('a namespace with buckets of its own was created');
+    throw new SnapshotGone('a namespace with its own number of replicas was created');
   }
 
   /** Yields the records of a part in key order. Throws SnapshotGone. */

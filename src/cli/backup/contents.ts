@@ -67,7 +67,7 @@ export async function verify(
   let attempt!: ReturnType<typeof attemptOf>;
   let contents: Contents | null = null;
   for await (const { block, end: bytes } of blocksOf(source)) {
-    if (contents !== null) throw badBackup(`${name} continues after its end`);
+    if (contents !== null) throw badBackup(`${name} has data after its last block`);
     const { header, history, end } = block;
     if (header !== undefined) attempt = attemptOf(name, header, bytes);
     const spaceOf = (number: number): SavedSpace => {

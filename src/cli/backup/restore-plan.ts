@@ -87,7 +87,7 @@ export function addsBuckets({ saved, name }: RestoreTarget, view: View): boolean
 export function bucketsAdded({ saved, name }: RestoreTarget): CommandError {
   const what =
     `namespace ${name} has ${saved.space.replicas} replicas, which would add buckets to the ` +
-    'cluster for good; nothing was written';
+    'cluster permanently; nothing was written';
   const hint = 'add --with-replicas, or create the namespace first with other replicas';
   return new CommandError('NAMESPACE', what, hint, Exit.Refused);
 }

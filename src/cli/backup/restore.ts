@@ -429,6 +429,6 @@ function notEmpty(use: string): CommandError {
 }
 
 function usedMeanwhile(name: string): CommandError {
-  const what = `namespace ${name} got revisions while the restore began; no record was written`;
+  const what = `namespace ${name} was written to while the restore began; no record was written`;
   return new CommandError('NOT_EMPTY', what, ADD_EXISTING, Exit.Refused);
 }

@@ -28,7 +28,10 @@ export async function s3Settings(): Promise<S3Settings> {
   const style = (await setting('AWS_S3_ADDRESSING_STYLE', 's3.addressing_style')) ?? 'auto';
   if (!STYLES.includes(style)) {
     const hint = `set AWS_S3_ADDRESSING_STYLE, or addressing_style of the profile, to one of`;
-    throw CommandError.usage(`"${style}" is no addressing style`, `${hint} ${STYLES.join(', ')}`);
+    throw CommandError.usage(
+      `"${style}" is not an addressing style`,
+      `${hint} ${STYLES.join(', ')}`,
+    );
   }
   const { AWS_REGION, AWS_DEFAULT_REGION } = process.env;
   return {

@@ -98,7 +98,7 @@ function addRestoreCommand(program: Command, session: Session): void {
       const isNamed = program.getOptionValueSource('namespace') === 'cli';
       const namespace = isNamed ? session.namespace : undefined;
       if (options.as !== undefined && !isNamed) {
-        throw CommandError.usage('--as goes with --namespace', 'name the namespace of the backup');
+        throw CommandError.usage('--as requires --namespace', 'name the namespace of the backup');
       }
       const key = await keyOf(session);
       const source = await sourceAt(target, contextOf(session));

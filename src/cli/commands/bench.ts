@@ -139,14 +139,18 @@ async function mixOf({ workload, mix: wanted, valueSize }: BenchOptions): Promis
   const known = YCSB.find(({ name }) => name === workload.toLowerCase());
   let mix = known;
   if (known !== undefined && wanted !== undefined) {
-    throw CommandError.usage('--mix names a line of a file', 'give the file with --workload');
+    throw CommandError.usage(
+      '--mix requires a file with workloads',
+      'give the file with --workload',
+    );
   }
   if (mix === undefined) {
     const mixes = await mixesIn(workload, cacheMixes);
     mix = wanted === undefined && mixes.length === 1 ? mixes[0] : undefined;
     mix ??= mixes.find(({ name }) => name === wanted);
     if (mix === undefined) {
-      const what = wanted === undefined ? 'which mix is meant' : `there is no mix "${wanted}"`;
+      const what =
+        wanted === undefined ? 'the file has several mixes' : `there is no mix "${wanted}"`;
       const names = mixes.map(({ name }) => name).join(', ');
       throw CommandError.usage(`${workload}: ${what}`, `name one with --mix: ${names}`);
     }
@@ -188,7 +192,7 @@ async function tell(
     reads: figures(reads, seconds),
     writes: figures(writes, seconds),
   };
-  const pace = rate === undefined ? '' : `, ${count(rate)} a second begun`;
+  const pace = rate === undefined ? '' : `, ${count(rate)} ops/s started`;
   const rows = [
     ['all', all],
     ['reads', reads],
@@ -202,9 +206,9 @@ async function tell(
       ['', 'operations', 'a second', 'p50 ms', 'p99 ms', 'p99.9 ms'],
       rows.filter(([, part]) => part.count > 0).map(([name, part]) => row(name, part, seconds)),
     ),
-    (all.count === 0 ? 'no operation ended in time; ' : '') +
+    (all.count === 0 ? 'no operation finished in time; ' : '') +
       `${count(errors)} failed` +
-      (conflicts === 0 ? '' : `; ${count(conflicts)} begun again`),
+      (conflicts === 0 ? '' : `; ${count(conflicts)} retried`),
   ].join('\n');
   await output.result(json, text);
   if (errors === 0) return;

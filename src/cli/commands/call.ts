@@ -181,7 +181,7 @@ function unknownService(known: ReadonlySet<string>): CommandError {
     ? ''
     : '; for more, name a server with --server';
   const hint = `write SERVICE/METHOD; services: ${Array.from(new Set(names)).join(', ')}${servers}`;
-  return CommandError.usage('no process that was asked has this service', hint);
+  return CommandError.usage('none of the contacted processes has this service', hint);
 }
 
 async function list({ output }: Session, services: readonly DescService[]): Promise<void> {

@@ -51,10 +51,9 @@ export function addDataCommands(program: Command, session: Session): void {
     )
     .addOption(atRevision().conflicts('session'))
     .addOption(
-      new Option('--prefix', 'print all records whose key begins so, as scan does').conflicts([
-        'confirm',
-        'session',
-      ]),
+      new Option('--prefix', 'print all records whose key has this prefix, as scan does').conflicts(
+        ['confirm', 'session'],
+      ),
     )
     .addOption(keysOnlyOption())
     .addOption(limitOption())
@@ -81,7 +80,10 @@ export function addDataCommands(program: Command, session: Session): void {
       ),
     )
     .addOption(
-      new Option('--lease <lease>', 'in an ordered namespace: delete the key when this lease ends')
+      new Option(
+        '--lease <lease>',
+        'in an ordered namespace: delete the key when this lease expires or is revoked',
+      )
         .argParser(parseLeaseId)
         .conflicts('session'),
     )
@@ -96,7 +98,7 @@ export function addDataCommands(program: Command, session: Session): void {
     .description('delete keys; a key that does not exist is not an error')
     .argument('<key...>')
     .addOption(
-      new Option('--prefix', 'delete all keys that begin so, as clear does').conflicts([
+      new Option('--prefix', 'delete all keys with this prefix, as clear does').conflicts([
         'ifVersion',
         'session',
       ]),
@@ -107,7 +109,7 @@ export function addDataCommands(program: Command, session: Session): void {
     .action((keys: string[], { prefix, ...options }: DelOptions) => {
       if (prefix !== true) return del(session, keysFrom(session, keys), options);
       if (keys.length === 1) return clear(session, keys[0]!, {});
-      throw CommandError.usage('--prefix goes with one key', 'run del for each prefix');
+      throw CommandError.usage('--prefix takes only one key', 'run del for each prefix');
     });
   program
     .command('add')
@@ -181,7 +183,7 @@ async function get(
   { session: file, ...options }: GetOptions,
 ): Promise<void> {
   if ((options.keysOnly ?? options.limit) !== undefined) {
-    throw CommandError.usage('--keys-only and --limit go with --prefix', 'add it');
+    throw CommandError.usage('--keys-only and --limit require --prefix', 'add --prefix');
   }
   await withKeys(session, file, async ({ keys, isOrdered }) => {
     refuseUnlessOrdered(isOrdered, '--at', options.at);
@@ -234,7 +236,7 @@ async function del(
 ): Promise<void> {
   if (options.ifVersion !== undefined && keys.length > 1) {
     throw CommandError.usage(
-      '--if-version goes with one key',
+      '--if-version takes only one key',
       'use setr --del KEY --if KEY=VERSION',
     );
   }
@@ -393,8 +395,11 @@ function addCondition(writes: Map<string, TextWrite>, condition: string): void {
   const key = match[1] ?? '';
   const write = writes.get(key);
   if (write === undefined) {
-    const what = `--if names "${printable(key)}", which this commit does not write`;
-    throw CommandError.usage(what, 'conditions apply to keys written or deleted in the commit');
+    const what = `--if names "${printable(key)}", which this transaction does not write`;
+    throw CommandError.usage(
+      what,
+      'conditions apply to keys written or deleted in the transaction',
+    );
   }
   if (write.ifVersion !== undefined) {
     const what = `the key "${printable(key)}" has two conditions`;

@@ -90,7 +90,7 @@ export function keysOnlyOption(): Option {
 
 /** The option of commands that read the history. */
 export function atRevision(): Option {
-  const what = 'in an ordered namespace: as the transaction with this number left the keys';
+  const what = 'in an ordered namespace: read the keys as they were at this revision';
   return new Option('--at <revision>', what).argParser(wholeNumber(1, Number.MAX_SAFE_INTEGER));
 }
 
@@ -169,7 +169,10 @@ export async function clear(
     throw CommandError.usage('no prefix is given, so nothing was deleted', hint);
   }
   if (all && prefix + start + end !== '') {
-    throw CommandError.usage('--all excludes a prefix, --start and --end', 'leave one of them out');
+    throw CommandError.usage(
+      '--all cannot be combined with a prefix, --start or --end',
+      'leave one of them out',
+    );
   }
   await session.withKeys(async ({ keys }) => {
     const { deleted } = await keys.clear(all ? { all } : range).catch((error: KvsError) => {

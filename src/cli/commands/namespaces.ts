@@ -255,7 +255,7 @@ export async function withKeys(
   }
   const { namespace } = session;
   if (namespace === undefined) {
-    throw CommandError.usage('--session goes with --namespace', 'name the causal namespace');
+    throw CommandError.usage('--session requires --namespace', 'name the causal namespace');
   }
   await session.withKeys(async (opened) => {
     if (opened.space.mode !== Mode.Causal) {

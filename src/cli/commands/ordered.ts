@@ -65,7 +65,7 @@ function addElectCommand(program: Command, session: Session): void {
     .description('win an election and hold it until Ctrl-C, or observe its winners')
     .argument('<name>')
     .argument('[value]', 'what observers see, such as an address')
-    .argument('[command...]', 'after --: run this as `lock` does, and resign when it ends')
+    .argument('[command...]', 'after --: run this as `lock` does, and resign when it exits')
     .addOption(
       new Option(
         '-l, --listen',
@@ -123,11 +123,11 @@ function addLockCommands(program: Command, session: Session): void {
 function addLeaseCommands(program: Command, session: Session): void {
   const lease = program
     .command('lease')
-    .description('leases of an ordered namespace: keys that have one are deleted when it ends');
+    .description('leases of an ordered namespace: keys that have one are deleted when it expires');
   lease
     .command('grant')
     .description('create a lease and print its number, for `set --lease`')
-    .argument('<duration>', 'time after which it ends, such as 30s', parseDuration)
+    .argument('<duration>', 'time to live, such as 30s', parseDuration)
     .option(
       '--id <lease>',
       'its number, which must not be in use; default: a random one',
@@ -164,7 +164,7 @@ function addLeaseCommands(program: Command, session: Session): void {
     .action((id: LeaseId) => keepAlive(session, id));
   lease
     .command('revoke')
-    .description('end a lease now, and delete its keys')
+    .description('revoke a lease now, and delete its keys')
     .argument('<lease>', 'its number', parseLeaseId)
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease revoke 4711')
     .action((id: LeaseId) =>
@@ -181,7 +181,7 @@ function withWaitOptions(command: Command): Command {
     .addOption(
       new Option(
         '--ttl <duration>',
-        'time after which the lock of a machine that vanished ends; default: 10s',
+        'time after which the lock expires if it is not renewed; default: 10s',
       ).argParser(parseDuration),
     )
     .addOption(
@@ -258,7 +258,7 @@ async function runWithLock(
     try {
       const env = { KVS_LOCK_TOKEN: String(lock.token) };
       const onLeftBehind = (): void => {
-        session.output.note('the lock is held until the background processes of the command end');
+        session.output.note('the lock is held until the background processes of the command exit');
       };
       const options = { env, interrupted, lost: lock.signal, onLeftBehind };
       session.exitCode = await runProgram(command, options);
@@ -266,7 +266,7 @@ async function runWithLock(
     } finally {
       await lock[Symbol.asyncDispose]();
     }
-    const what = 'the lock was lost while the command ran, and the command has ended';
+    const what = 'the lock was lost while the command ran, and the command has exited';
     throw new CommandError('LOCK_LOST', what, 'check what it has done', Exit.Unknown);
   });
 }

@@ -106,7 +106,12 @@ async function showRebalance(session: Session): Promise<void> {
   const answer = await session.surroundings.status(session.target);
   const viewChange = answer.viewChange && presentOf(answer.viewChange);
   if (viewChange === undefined) {
-    throw new CommandError('OLD_LEADER', 'the view leader does not say', '', Exit.Refused);
+    throw new CommandError(
+      'OLD_LEADER',
+      'the view leader does not report the state of the move',
+      '',
+      Exit.Refused,
+    );
   }
   const eta = viewChange.secondsLeft < 0 ? null : viewChange.secondsLeft;
   const work = isOver(viewChange) && NO_WORK;

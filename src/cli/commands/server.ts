@@ -77,14 +77,14 @@ async function okToStop(session: Session, names: readonly string[]): Promise<voi
   const hint =
     link === null
       ? '; `kvs-client status` shows whether copies are missing'
-      : `, because servers ${link.join(' and ')} do not hear each other; check their link and CPU`;
+      : `, because servers ${link.join(' and ')} cannot reach each other; check their link and CPU`;
   const isOk = buckets === 0 && repairing.length + draining.length === 0;
   if (!isOk) session.exitCode = Exit.NotMet;
   const why =
     buckets > 0
       ? `${plural(buckets, 'bucket')} would have too few in-sync replicas for writes${hint}`
       : draining.length > 0
-        ? `the drain of server ${draining.join(', ')} has not ended`
+        ? `the drain of server ${draining.join(', ')} has not finished`
         : `server ${repairing.join(', ')} may need it to repair damaged records; try again soon`;
   const causes = {
     ...(link && { cut_link: link }),
@@ -240,13 +240,13 @@ function lossLines(
 ): string[] {
   const { bucketsLost, older, mayHaveCausalWrites } = removed;
   if (bucketsLost === 0 && older.length === 0 && !mayHaveCausalWrites) return ['no data is lost'];
-  const [goes, is] = dryRun ? ['would go', 'would be'] : ['go', 'are'];
+  const [goes, is] = dryRun ? ['would continue', 'would be'] : ['continue', 'are'];
   const causal = `it may have causal writes that no other server has received; these ${is} lost`;
   return [
     ...older.map(({ server, buckets, records }) => {
       const most = plural(records, 'record');
       const copy = `the copy on server ${numberOf(server)}, which may be older (at least ${most})`;
-      return `${plural(buckets, 'bucket')} ${goes} on from ${copy}`;
+      return `${plural(buckets, 'bucket')} ${goes} from ${copy}`;
     }),
     ...(bucketsLost === 0
       ? []

@@ -4,8 +4,8 @@ import type { Session, Surroundings } from '../session.js';
 
 const HELP = `
 Each line is a command without "kvs-client", with quotes as in a POSIX shell. Global options given
-here hold for all lines, and a line can replace them. Ctrl-C ends the running command; exit or
-Ctrl-D ends the shell. Tab completes commands, options, keys and namespaces.
+here hold for all lines, and a line can replace them. Ctrl-C stops the running command; exit or
+Ctrl-D closes the shell. Tab completes commands, options, keys and namespaces.
 "use NAMESPACE" chooses the namespace of the following lines.
 
 Lines are kept, with the values in them, in $XDG_STATE_HOME/kvs/history (~/.local/state), which only
@@ -33,7 +33,7 @@ export function addShellCommand(program: Command, session: Session, run: RunInSh
   program
     .command('shell')
     .description('run commands line by line over one connection')
-    .addOption(new Option('--no-history', 'neither read nor keep lines'))
+    .addOption(new Option('--no-history', 'neither read nor write the history file'))
     .addHelpText('after', HELP)
     .action(async ({ history }: { history: boolean }) => {
       const { Shell } = await import('../shell/shell.js');

@@ -205,7 +205,8 @@ function triedLine(trial: Trial, buckets: number, stalled: number): string {
   const { tried, readable, writable, isDenied } = trial;
   if (readable === tried && writable === tried) {
     if (stalled > 0) return `servers answer, but writes to ${plural(stalled, 'bucket')} wait`;
-    if (isDenied === true) return 'servers answer; this user may not read and write to try them';
+    if (isDenied === true)
+      return 'servers answer; this user lacks the permission to test reads and writes';
     const isAll = tried >= buckets;
     return `${isAll ? 'all' : count(tried)} buckets take reads and writes`;
   }

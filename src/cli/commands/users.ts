@@ -50,7 +50,7 @@ export function addUserCommands(program: Command, session: Session): void {
     .action((name: string, options: ScopeOptions) => change(session, name, options, 'grant'));
   const revoke = user
     .command('revoke')
-    .description('take permissions back, or remove a user')
+    .description('revoke permissions, or remove a user')
     .argument('<name>')
     .addOption(
       new Option('--all', 'remove the user with all permissions and tokens').conflicts([
@@ -110,9 +110,9 @@ function addTokenCommands(program: Command, session: Session): void {
     .action(() => listTokens(session));
   token
     .command('revoke')
-    .description('end all tokens of a user, or one of them, at once')
+    .description('revoke all tokens of a user, or one of them, at once')
     .argument('<name>')
-    .option('--id <id>', 'end only this token; `token list` shows the ids')
+    .option('--id <id>', 'revoke only this token; `token list` shows the ids')
     .addHelpText('after', '\nExample:\n  $ kvs-client token revoke shop')
     .action((name: string, options: { id?: string }) => revokeToken(session, name, options));
 }

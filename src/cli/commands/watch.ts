@@ -80,13 +80,13 @@ export function addWatchCommand(program: Command, session: Session): void {
     )
     .option(
       '--limit <number>',
-      'end after this number of keys and changes',
+      'exit after this number of keys and changes',
       wholeNumber(1, Number.MAX_SAFE_INTEGER),
     )
     .option(
       '--exec <command>',
       'run this in a shell for each change: the value is its standard input, and KVS_WATCH_KEY, ' +
-        'KVS_WATCH_TYPE (set or delete), KVS_WATCH_VERSION and KVS_WATCH_TOKEN tell the rest',
+        'KVS_WATCH_TYPE (set or delete), KVS_WATCH_VERSION and KVS_WATCH_TOKEN describe the change',
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config watch web/ --snapshot')
     .action((prefix: string, options: WatchOptions) => watch(session, prefix, options));
@@ -120,7 +120,8 @@ async function watch(session: Session, prefix: string, options: WatchOptions): P
 
 function selectionOf(session: Session, prefix: string, options: WatchOptions): Range {
   if (options.key === undefined) return rangeOf(session, prefix, options);
-  if (prefix !== '') throw CommandError.usage('a prefix excludes --key', 'leave one of them out');
+  if (prefix !== '')
+    throw CommandError.usage('a prefix cannot be combined with --key', 'leave one of them out');
   return { key: session.key(options.key) };
 }
 

@@ -60,7 +60,8 @@ export class EtcdImport {
       await this.close();
     } catch (error) {
       if (!(error instanceof KvsError) || known === undefined) throw error;
-      if (error.code === 'INVALID') throw this.refusal('NOT_EMPTY', 'has a part of other data');
+      if (error.code === 'INVALID')
+        throw this.refusal('NOT_EMPTY', 'holds part of another import or restore');
       if (error.code !== 'COMPACTED') throw error;
       note('etcd has changed since the last import: starting over');
       await startOver(this.client, known, note);
@@ -118,7 +119,7 @@ export class EtcdImport {
 
   private async send(part: Partial<RestorePart>): Promise<void> {
     if (await this.target.restore({ ...this.empty, ...part })) return;
-    throw this.refusal('NOT_EMPTY', 'has revisions of its own');
+    throw this.refusal('NOT_EMPTY', 'has already been written to');
   }
 
   private refusal(code: ErrorCode, why: string): CommandError {

@@ -73,7 +73,10 @@ export function kindOf(head: Buffer, options: FileOptions): FileKind {
   const isTable = (options.columns ?? options.header ?? options.delimiter) !== undefined;
   const format = options.format ?? (isTable ? 'csv' : undefined);
   if (isTable && format !== 'csv') {
-    throw CommandError.usage('--columns, --header and --delimiter go with CSV', 'leave them out');
+    throw CommandError.usage(
+      '--columns, --header and --delimiter apply only to CSV',
+      'leave them out',
+    );
   }
   const start = head.toString('latin1', 0, 4096);
   if (format === undefined) {

@@ -164,7 +164,7 @@ async function* tableRows(
       filled += linesIn(record, lineEnds);
       line = filled + info.empty_lines;
       if (hasStrayQuote(record, raw, delimiter)) {
-        yield { line, problem: 'a quote has no end; the rows up to this line are not read' };
+        yield { line, problem: 'a quote is not closed; the rows up to this line are not read' };
       } else if (!isHeader) yield columns.row(record.map(bytesOf), line);
       isHeader = false;
     }
@@ -173,7 +173,7 @@ async function* tableRows(
   }
   // The only remaining error: the rest of the file became one long cell.
   if (reading.broken) {
-    yield { line: line + 1, problem: 'a quote that opens here or later has no end' };
+    yield { line: line + 1, problem: 'a quote that opens here or later is not closed' };
   }
 }
 
@@ -354,7 +354,7 @@ async function* ndjsonRows(source: AsyncIterable<Buffer>, path: string): AsyncGe
     // The original text, because parsing could change digits of numbers.
     if (key !== null) yield { line, key, value: text };
     else if (object === null) yield { line, problem: 'not a JSON object in UTF-8' };
-    else yield { line, problem: `"${path}" is neither a text nor a whole number` };
+    else yield { line, problem: `"${path}" is neither a string nor a whole number` };
   }
 }
 

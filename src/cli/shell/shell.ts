@@ -86,7 +86,7 @@ export class Shell {
     try {
       return History.open(historyFile());
     } catch (error) {
-      this.session.output.note(`lines are not kept: ${failureOf(error).message}`);
+      this.session.output.note(`the command history is not saved: ${failureOf(error).message}`);
       return null;
     }
   }
@@ -96,7 +96,9 @@ export class Shell {
       this.history?.add(line);
     } catch (error) {
       this.history = null;
-      this.session.output.note(`lines are no longer kept: ${failureOf(error).message}`);
+      this.session.output.note(
+        `the command history is no longer saved: ${failureOf(error).message}`,
+      );
     }
   }
 

@@ -21,7 +21,7 @@ export function wordsOf(line: string): string[] {
     const match = PART.exec(line);
     if (match === null) {
       const hint = 'close it, or write a backslash before a quote that belongs to the word';
-      throw CommandError.usage('a quote or a backslash has no end', hint);
+      throw CommandError.usage('the line has an unclosed quote or a trailing backslash', hint);
     }
     const [whole, single, double, literal, plain] = match;
     word = `${word ?? ''}${single ?? double?.replaceAll(/\\(["\\$`])/g, '$1') ?? literal ?? plain}`;

@@ -125,7 +125,7 @@ export function cacheMixes(text: string): Mix[] {
     const where = `line ${index + 2}`;
     const { cluster = '', key_bytes: key, value_bytes: value, operations, zipf_alpha } = row;
     if (operations === undefined || !(Number(key) > 0) || !(Number(value) > 0)) {
-      throw new Error(`${where} does not tell key_bytes, value_bytes and operations`);
+      throw new Error(`${where} does not specify key_bytes, value_bytes and operations`);
     }
     const shares = sharesOf(operations, where);
     const alpha = Number(zipf_alpha);
@@ -160,7 +160,7 @@ function sharesOf(operations: string, where: string): [RequestKind, number][] {
     const [name = '', share] = part.split(':');
     const kind = OPERATIONS[name];
     if (kind === undefined || !(Number(share) >= 0)) {
-      throw new Error(`${where}: "${part}" is no operation with its share`);
+      throw new Error(`${where}: "${part}" is not an operation with its share`);
     }
     shares.set(kind, (shares.get(kind) ?? 0) + Number(share));
   }

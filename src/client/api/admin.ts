@@ -15,7 +15,7 @@ export interface Admin {
   readonly tokens: TokenAdmin;
   /** Changes the shards of a cluster with that placement policy. */
   readonly shards: ShardAdmin;
-  /** Previews and steers moves of data. */
+  /** Previews and controls moves of data. */
   readonly rebalance: RebalanceAdmin;
   /** Reads and changes the settings of the cluster. */
   readonly settings: SettingsAdmin;
@@ -95,7 +95,7 @@ export interface NamespaceSettings {
 export interface NamespaceInfo {
   /** The name to pass to `KvsClient.namespace`. */
   readonly name: string;
-  /** It never changes. */
+  /** The kind of the namespace, which never changes. */
   readonly kind: NamespaceKind;
   /** Time to live in ms of values that are written without one; 0: none. */
   readonly ttlMs: number;
@@ -111,7 +111,9 @@ export interface NamespaceInfo {
 
 /** Servers are named by their `id`. An unknown one fails with `UNKNOWN_SERVER`. */
 export interface ServerAdmin {
-  /** Begins to move all data off a server. It is needed until `Admin.status` has it as `empty`. */
+  /**
+   * Begins to move all data off a server. It must run until `Admin.status` shows it as `empty`.
+   */
   drain(id: string, options?: DrainOptions): Promise<Drained>;
   /**
    * Removes a server that is down (`SERVER_IS_UP`). Fails with `DATA_LOSS` while the server has the
@@ -124,7 +126,7 @@ export interface ServerAdmin {
 
 /** The options of `ServerAdmin.drain`. */
 export interface DrainOptions extends CallOptions {
-  /** Ends the drain, so that the server receives data again. */
+  /** Cancels the drain, so that the server receives data again. */
   readonly undo?: boolean | undefined;
 }
 
@@ -136,7 +138,10 @@ export interface Drained extends Applied {
 
 /** The options of `ServerAdmin.remove`. */
 export interface RemoveOptions extends DryRunOptions {
-  /** Such buckets return to the newest complete copy on a live server, or become empty. */
+  /**
+   * Accepts data loss: buckets whose only in-sync copy is on the server return to the newest
+   * complete copy on a live server, or become empty.
+   */
   readonly acceptDataLoss?: boolean | undefined;
 }
 
@@ -191,7 +196,7 @@ export interface Permission {
   readonly read?: boolean;
   /** Does not include `read`. */
   readonly write?: boolean;
-  /** Allows everything. It excludes the other fields. */
+  /** Allows everything. It cannot be combined with the other fields. */
   readonly admin?: boolean;
 }
 
@@ -210,7 +215,7 @@ export interface User {
   }[];
   /** The namespace that `users.bind` has chosen. */
   readonly bound?: string | undefined;
-  /** Oldest first. `expiresMs`: the end in ms since 1970; 0: never. */
+  /** Oldest first. `expiresMs`: the expiry time in ms since 1970; 0: never. */
   readonly tokens: readonly { readonly id: string; readonly expiresMs: number }[];
 }
 
@@ -221,7 +226,7 @@ export interface TokenAdmin {
    * hash, so it cannot be shown again.
    */
   create(user: string, options?: TokenOptions): Promise<string>;
-  /** Ends tokens at once. The user keeps its permissions. */
+  /** Revokes tokens immediately. The user keeps its permissions. */
   revoke(user: string, options?: RevokeTokenOptions): Promise<Applied>;
 }
 
@@ -318,7 +323,7 @@ export interface Preview {
     readonly bytesBefore: number;
     readonly bytesAfter: number;
   }[];
-  /** Says which copies do not fit on the disks, and what to do; `''` if all fit. */
+  /** Describes which copies do not fit on the disks, and what to do; `''` if all fit. */
   readonly shortage: string;
   /** The fewest copies of buckets that any plan with these loads would move. */
   readonly replicasLeast: number;
@@ -345,13 +350,13 @@ export interface Settings {
   readonly minInSync: number;
   /** Bytes per second that one server may fetch during a move; 0: as fast as clients allow. */
   readonly rebalanceRateBytes: number;
-  /** Least delay in ms at which a replica counts as slow; 0: never. */
+  /** Minimum delay in ms at which a replica counts as slow; 0: never. */
   readonly slowAfterMs: number;
 }
 
 /** The result of `SettingsAdmin.change`. */
 export interface SettingsChanged extends Planned {
-  /** The effects for people, one sentence each. */
+  /** Human-readable effects, one sentence each. */
   readonly effects: readonly string[];
 }
 
@@ -409,9 +414,9 @@ export interface ServerStatus {
    * longer needed. `removed`: it cannot return.
    */
   readonly state: 'up' | 'down' | 'replaced' | 'retired' | 'removed';
-  /** True if it is to hold no data, from the start of its drain. */
+  /** True from the start of the server's drain: it is to hold no data. */
   readonly drained: boolean;
-  /** True if its drain has ended, so that it may be stopped for good. */
+  /** True if the server's drain has finished, so it may be stopped permanently. */
   readonly empty: boolean;
   /** Number of buckets of which it has a copy. */
   readonly buckets: number;

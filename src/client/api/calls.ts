@@ -7,8 +7,8 @@ export type Bytes = string | Uint8Array;
 /** The options of every call. */
 export interface CallOptions {
   /**
-   * Ends the call with `ABORTED`. The outcome of a write that was already sent is `unknown`. A
-   * watch that has begun ends without an error.
+   * Makes the call fail with `ABORTED`. The outcome of a write that was already sent is `unknown`.
+   * A watch that has begun closes without an error.
    */
   readonly signal?: AbortSignal | undefined;
   /**

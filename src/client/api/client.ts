@@ -56,7 +56,7 @@ export interface ConnectOptions {
    * not wait for each other, which is faster if many callers read and write one key. Default: true.
    */
   readonly callOrder?: boolean | undefined;
-  /** Ends `connect` with `ABORTED`. It has no effect on the connected client. */
+  /** Makes `connect` fail with `ABORTED`. It has no effect on the connected client. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -104,12 +104,12 @@ export interface KvsClient extends Namespace, AsyncDisposable {
   unref(): this;
 
   /**
-   * Closes the client. New calls and waits for locks fail with `CLOSED`, and watches end without an
-   * error. Then it waits for the calls under way, releases the locks, and stops renewing leases.
+   * Closes the client. New calls and waits for locks fail with `CLOSED`, and watches close without
+   * an error. Then it waits for the calls under way, releases the locks, and stops renewing leases.
    * The work of a `withLock` has one second to react to the signal of its lock.
    *
-   * `timeoutMs`, which may be 0, or `signal` end the wait: the remaining calls fail with their
-   * `outcome`, and locks end after their `ttlMs`. Closing again is allowed.
+   * `timeoutMs`, which may be 0, or `signal` stop the wait: the remaining calls fail with their
+   * `outcome`, and locks expire after their `ttlMs`. Closing again is allowed.
    */
   close(options?: CallOptions): Promise<void>;
 }

@@ -46,19 +46,19 @@ export type KeyEntry<V = Buffer> = Omit<Entry<V>, 'value'>;
  * compared as bytes. Default: all keys of the handle.
  */
 export interface Range {
-  /** The beginning of the keys. It excludes the other fields. */
+  /** The beginning of the keys. It cannot be combined with the other fields. */
   readonly prefix?: Bytes | undefined;
   /** Default: from the first key on. */
   readonly start?: Bytes | undefined;
   /** Default, or if empty: up to the last key. */
   readonly end?: Bytes | undefined;
-  /** Exactly this key. It excludes the other fields. */
+  /** Exactly this key. It cannot be combined with the other fields. */
   readonly key?: Bytes;
 }
 
 /** The options of `Namespace.scan`. */
 export interface ScanOptions extends CallOptions {
-  /** Most entries. Default: unlimited. */
+  /** Maximum number of entries. Default: unlimited. */
   readonly limit?: number | undefined;
   /** From the last key to the first one. */
   readonly reverse?: boolean | undefined;
@@ -120,6 +120,6 @@ export interface WatchEvent<V = Buffer> {
 export interface Watch<V = Buffer> extends AsyncIterableIterator<WatchEvent<V>>, AsyncDisposable {
   /** The token of the last element, or that of the beginning. */
   readonly token: string;
-  /** Ends the watch. A loop that waits for a change ends without an error. */
+  /** Closes the watch. A loop that waits for a change finishes without an error. */
   close(): Promise<void>;
 }

@@ -16,7 +16,7 @@ export interface KvsError extends Error {
   readonly outcome: FailureOutcome;
   /** True if the same call may succeed later. Check `outcome` before you repeat a write. */
   readonly retryable: boolean;
-  /** What to do next, for people. */
+  /** Human-readable advice on what to do next. */
   readonly hint: string;
   /** With `COMPACTED` in an ordered namespace: the oldest revision to read at or watch after. */
   readonly oldestRevision?: number;

@@ -12,7 +12,7 @@ export interface Lock extends AsyncDisposable {
   /** Aborted when the lock is released or may be lost. Pass it to work that takes long. */
   readonly signal: AbortSignal;
   /**
-   * Releases the lock. Releasing it again has no effect. If this fails, the lock ends after its
+   * Releases the lock. Releasing it again has no effect. If this fails, the lock expires after its
    * `ttlMs`, which is why `await using` ignores an outage.
    */
   release(options?: CallOptions): Promise<void>;
@@ -20,14 +20,14 @@ export interface Lock extends AsyncDisposable {
 
 /** The options of `Namespace.lock` and `Namespace.withLock`. */
 export interface LockOptions<Value = unknown> extends CallOptions {
-  /** Time in ms after which the lock of a process that has died ends. Default: 10 000. */
+  /** Time in ms after which the lock expires if its process has died. Default: 10 000. */
   readonly ttlMs?: number | undefined;
   /**
    * Longest wait for other holders in ms; 0: take the lock only if it is free. Default: the
    * `timeoutMs` of this call if it has one, and otherwise unlimited.
    */
   readonly waitMs?: number | undefined;
-  /** Makes it a semaphore with this number of places. All callers must agree. Default: 1. */
+  /** Makes it a semaphore with this number of permits. All callers must agree. Default: 1. */
   readonly holders?: number | undefined;
   /** Makes it an election: `observe` yields this value. Default: the text `HOST/PID`. */
   readonly value?: Value | undefined;

@@ -55,13 +55,13 @@ export interface DeleteOptions extends WriteOptions, Conditions {}
 
 /** The options of `Namespace.update`. */
 export interface UpdateOptions extends WriteOptions {
-  /** A new time to live in ms. Default: an existing key keeps its end, or its lease. */
+  /** A new time to live in ms. Default: an existing key keeps its expiry time, or its lease. */
   readonly ttlMs?: number | undefined;
 }
 
 /** The options of `Namespace.add`. */
 export interface AddOptions extends WriteOptions {
-  /** Time to live in ms if the call creates the key. An existing key keeps its end. */
+  /** Time to live in ms if the call creates the key. An existing key keeps its expiry time. */
   readonly ttlIfNewMs?: number | undefined;
   /** Fails with `CONDITION_NOT_MET`, and changes nothing, if the sum would be below 0. */
   readonly ifNotNegative?: boolean | undefined;
@@ -131,8 +131,8 @@ export interface Namespace<V = Buffer> {
   setr(writes: readonly Write<V>[], options?: WriteOptions): Promise<Written>;
 
   /**
-   * Reads a value, and writes what `change` returns unless another write came between. Then it
-   * begins again, so `change` may run several times, and must not have side effects. `change` gets
+   * Reads a value, and writes what `change` returns unless another write intervened. In that case
+   * it retries, so `change` may run several times, and must not have side effects. `change` gets
    * `undefined` if the key does not exist. Returns the new entry. Fails with the error of `change`,
    * or with `CONFLICT` if other writes interfere until the timeout. Later calls of this client on
    * the key wait for the update, unless a promise of `change` takes more than 250 ms.
@@ -155,19 +155,19 @@ export interface Namespace<V = Buffer> {
     options?: UpdateOptions,
   ): Promise<Entry<V> | null>;
 
-  /** Deletes a key. A key that does not exist is no error. */
+  /** Deletes a key. A key that does not exist is not an error. */
   delete(key: Bytes, options?: DeleteOptions): Promise<Deleted>;
 
   /**
    * Deletes the keys of a range on the servers, however many they are. It is not atomic: after an
-   * error whose outcome is `unknown`, call it again. All keys of the handle must be asked for as
+   * error whose outcome is `unknown`, call it again. To delete all keys of the handle, pass
    * `{ all: true }`; a range without bounds is refused.
    */
   clear(range: Range | { readonly all: true }, options?: WriteOptions): Promise<Cleared>;
 
   /**
    * Adds a whole number, by default 1, to a value that is decimal text, and returns the sum. A key
-   * that does not exist counts as 0. Fails with `CANNOT_ADD` if the value is no whole number.
+   * that does not exist counts as 0. Fails with `CANNOT_ADD` if the value is not a whole number.
    */
   add(key: Bytes, amount?: number, options?: AddOptions): Promise<Sum>;
 
@@ -182,7 +182,7 @@ export interface Namespace<V = Buffer> {
 
   /**
    * Yields the entries of a range in key order. An ordered namespace is read at one revision. In
-   * others each entry is current when its page is read, so together they are no snapshot.
+   * others each entry is current when its page is read, so together they are not a snapshot.
    */
   scan(
     range?: Range,
@@ -221,8 +221,8 @@ export interface Namespace<V = Buffer> {
   ): Promise<T>;
 
   /**
-   * Yields the holder of a lock, and then each later one; null while the lock is free. Ends without
-   * an error when the `signal` is aborted or the client is closed.
+   * Yields the holder of a lock, and then each later one; null while the lock is free. Finishes
+   * without an error when the `signal` is aborted or the client is closed.
    */
   observe(name: Bytes, options?: CallOptions): AsyncGenerator<Holder<V> | null, void>;
 

@@ -21,7 +21,7 @@ import type {
 /** An option of reads in an ordered namespace. */
 export interface AtRevision {
   /**
-   * Reads the keys as this revision left them. Fails with `COMPACTED` if the history does not go
+   * Reads the keys as they were at this revision. Fails with `COMPACTED` if the history does not go
    * back that far, and with `FUTURE_REVISION` if it does not exist yet. Default: the newest one.
    */
   readonly at?: number | undefined;
@@ -57,8 +57,9 @@ export interface InspectLeaseOptions extends CallOptions {
 /** An option of writes in an ordered namespace. */
 export interface WithLease {
   /**
-   * Deletes the key when this lease ends: a `Lease` or its `id`; 0: none. Fails with `LEASE_ENDED`
-   * if it has ended. It excludes `ttlMs`. An explicit `undefined` is refused.
+   * Deletes the key when this lease expires or is revoked: a `Lease` or its `id`; 0: none. Fails
+   * with `LEASE_ENDED` if it no longer exists. It cannot be combined with `ttlMs`. An explicit
+   * `undefined` is refused.
    */
   readonly lease?: Lease | LeaseId;
 }
@@ -67,15 +68,15 @@ export interface WithLease {
 export interface Lease extends AsyncDisposable {
   /** Names the lease within its namespace, also for other processes. */
   readonly id: LeaseId;
-  /** Time in ms from the last renewal to the end. */
+  /** Time in ms from the last renewal until the lease expires. */
   readonly ttlMs: number;
-  /** False when the lease may have ended, also if the event loop was blocked. */
+  /** False when revoked, abandoned or possibly expired, also if the event loop was blocked. */
   readonly held: boolean;
-  /** Aborted when the lease may have ended, and when it is revoked or abandoned. */
+  /** Aborted when the lease may have expired, and when it is revoked or abandoned. */
   readonly signal: AbortSignal;
-  /** Ends the lease, and resolves when its keys are deleted. `await using` ignores an outage. */
+  /** Revokes the lease, and resolves when its keys are deleted. `await using` ignores an outage. */
   revoke(options?: CallOptions): Promise<void>;
-  /** Stops the renewals. The lease ends after `ttlMs`, unless a process resumes it. */
+  /** Stops the renewals. The lease expires after `ttlMs`, unless a process resumes it. */
   abandon(): void;
 }
 
@@ -83,9 +84,9 @@ export interface Lease extends AsyncDisposable {
 export interface LeaseInfo {
   /** Names the lease within its namespace. */
   readonly id: LeaseId;
-  /** Time in ms from the last renewal to the end. */
+  /** Time in ms from the last renewal until the lease expires. */
   readonly ttlMs: number;
-  /** Time in ms after which the lease ends if it is not renewed. */
+  /** Time in ms after which the lease expires if it is not renewed. */
   readonly remainingMs: number;
   /** Number of keys that the lease holds. */
   readonly keys: number;
@@ -124,7 +125,7 @@ export interface Condition<V = Buffer> extends Range {
 
 /** Selects the first entries of a range in an order. */
 export interface Selection {
-  /** The most entries: 1 to 10,000. Default: all. */
+  /** Maximum number of entries: 1 to 10,000. Default: all. */
   readonly limit?: number | undefined;
   /**
    * What the entries are sorted by. Equal ones are in key order. Default: `key`. Any other order
@@ -228,7 +229,7 @@ export interface OrderedNamespace<V = Buffer> extends Namespace<V> {
   revision(options?: CallOptions): Promise<number>;
 
   /**
-   * Drops the history before a revision, unless it is dropped already. Needs the permission to
+   * Compacts the history before a revision, unless it is compacted already. Needs the permission to
    * write every key. Fails with `FUTURE_REVISION` if the revision does not exist yet.
    */
   compact(revision: number, options?: CallOptions): Promise<void>;
@@ -236,10 +237,10 @@ export interface OrderedNamespace<V = Buffer> extends Namespace<V> {
   /** Grants a lease with a time to live in ms, and renews it in the background. */
   lease(ttlMs: number, options?: LeaseOptions): Promise<Lease>;
 
-  /** Renews a lease of any process from now on. Fails with `LEASE_ENDED` if it has ended. */
+  /** Renews a lease of any process from now on. Fails with `LEASE_ENDED` if it no longer exists. */
   resumeLease(id: LeaseId, options?: CallOptions): Promise<Lease>;
 
-  /** Returns the state of a lease without renewing it; null if it has ended. */
+  /** Returns the state of a lease without renewing it; null if it has expired or was revoked. */
   inspectLease(id: LeaseId, options?: InspectLeaseOptions): Promise<LeaseInfo | null>;
 
   /** Yields all leases of the namespace. Needs the permission to write every key. */

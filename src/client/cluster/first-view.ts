@@ -48,7 +48,10 @@ export class FirstView {
       }
     }
     if (new Set(this.requests.clusters.values()).size < 2) return;
-    const found = Array.from(this.requests.clusters, ([address, id]) => `${address} is of ${id}`);
+    const found = Array.from(
+      this.requests.clusters,
+      ([address, id]) => `${address} belongs to ${id}`,
+    );
     throw KvsError.ofCode(
       Code.WrongCluster,
       `the addresses lead to more than one cluster: ${found.join(', ')}`,

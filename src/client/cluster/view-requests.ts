@@ -96,7 +96,7 @@ export class ViewRequests {
         }),
       );
       if (!(answer instanceof CallError)) {
-        why = `${address} has an older one`;
+        why = `${address} has an older view`;
         return answer.view !== undefined && answer.view.epoch >= epoch ? answer.view : null;
       }
       const foreign = identity.foreignIn(answer, address);

@@ -64,7 +64,7 @@ export class LeaseTime {
 
   isHeld(now: Moment): boolean {
     if (!this.isEnded && this.leftMs(now) <= 0) {
-      this.end(ended('the lease was not renewed in time, and may have ended'));
+      this.end(ended('the lease was not renewed in time, and may have expired'));
     }
     return !this.isEnded;
   }
@@ -311,6 +311,6 @@ export function isOutage(error: unknown): boolean {
 }
 
 /** Creates the error for what needs a lease that is over. */
-export function ended(why = 'the lease has ended'): KvsError {
+export function ended(why = 'the lease has expired or was revoked'): KvsError {
   return KvsError.ofCode(Code.LeaseEnded, why);
 }

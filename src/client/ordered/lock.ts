@@ -191,11 +191,14 @@ export class Lock implements PublicLock, Fence {
           if (isOutage(error)) await sleep(backoffMs(0, AGAIN_MS));
         }
       }
-      throw notInTime('the lease ended while waiting', 'choose a longer time to live');
+      throw notInTime(
+        'the lease expired or was revoked while the call waited for the lock',
+        'choose a longer time to live',
+      );
     } catch (error) {
       if (leave !== null) await briefly(leave());
       wait.assertWanted();
-      throw wait.isLate ? notInTime('the lock was not free in time', 'wait longer') : error;
+      throw wait.isLate ? notInTime('the lock did not become free in time', 'wait longer') : error;
     } finally {
       wait.end();
     }

@@ -89,7 +89,7 @@ export class HashedPages implements Pages {
       untilMs ??= clock.now() + this.timeoutMs;
       await sleep(REGROUP_MS);
     } while (clock.now() < untilMs);
-    const why = 'the scan did not end in time, because the servers are regrouping their buckets';
+    const why = 'the scan did not finish in time, because the servers are regrouping their buckets';
     throw KvsError.ofCode(Code.Unavailable, why, 'continue with the cursor of the scan');
   }
 

@@ -80,7 +80,7 @@ export class BucketReads {
       untilMs ??= clock.now() + timeoutMs;
       if (clock.now() + REGROUP_MS >= untilMs) {
         const why =
-          'the count did not end in time, because the servers are regrouping their buckets';
+          'the count did not finish in time, because the servers are regrouping their buckets';
         throw KvsError.ofCode(Code.Unavailable, why, 'try again');
       }
       await sleep(REGROUP_MS);

@@ -17,10 +17,10 @@ export class WatchTokens extends TokenScope {
   /** Returns the position in a token, or throws. `read` returns null for a wrong position. */
   positionIn<T>(token: string, read: (text: string) => T | null): T {
     const parts = TokenScope.split(token);
-    if (parts === null) throw refusal('is not one of a watch');
+    if (parts === null) throw refusal('is not a watch token');
     parts.origin.assertEquals(this, 'the token', HINT);
     const position = read(parts.position);
-    if (position === null) throw refusal('is not one of a watch of these keys');
+    if (position === null) throw refusal('belongs to a watch of other keys');
     return position;
   }
 

@@ -65,7 +65,7 @@ export class CausalClock {
     if (this.takes(clock) || clock <= this.time + AHEAD_HOURS * HOUR) return null;
     const hours = Math.floor((clock - this.time) / HOUR);
     return (
-      `the clock of the session is ${hours} hours ahead of this server, which takes ` +
+      `the clock of the session is ${hours} hours ahead of this server, which accepts at most ` +
       `${AHEAD_HOURS}: begin a new session`
     );
   }

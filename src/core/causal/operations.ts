@@ -129,7 +129,7 @@ export class CausalOperations {
     const isUnknown = (one: Ordinal): boolean =>
       !members.has(one) && one !== ABSORBED && !isForgotten(host.view, one);
     if (Array.from(context.seen.keys()).some(isUnknown)) {
-      const why = 'the context of the session names a server that this one does not know';
+      const why = "the context of the session names a server that is not in this server's view";
       if (context.epoch <= epoch) host.requests.refuse(request, bucket, Code.Invalid, why);
       else host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;

@@ -328,7 +328,10 @@ export class CausalReads {
         row === undefined
           ? null
           : this.missing(this.callbacks.bucket(id), row, operation.context ?? NO_CONTEXT);
-      const why = missing === null ? 'this server was too slow' : this.describe(missing);
+      const why =
+        missing === null
+          ? 'this server did not serve the read before its timeout'
+          : this.describe(missing);
       host.requests.refuse(request, id, Code.Unavailable, why);
     }
   }
@@ -339,7 +342,7 @@ export class CausalReads {
     if (server === ABSORBED) return `${head}: the writes of servers that were removed`;
     const what = `${head}: writes ${have + 1} to ${want} of server ${server}`;
     if (!isGivenUp(view, server)) return what;
-    return `${what}, which was given up: not all who may have them have answered yet`;
+    return `${what}, which was removed; not all replicas that may have them have answered yet`;
   }
 
   onMark(from: Ordinal, mark: CausalMark): void {

@@ -12,14 +12,20 @@ export function objectionTo({ kind, condition, after, ttlMs }: Operation): strin
     return `a causal namespace cannot be watched, ${why}; use a strong namespace`;
   }
   if (!TRAITS[kind].alsoIn.includes('causal')) {
-    return 'a causal namespace takes get, set and delete: nothing orders its writes in time';
+    return (
+      'a causal namespace does not support this operation, because its writes have no committed ' +
+      'order; use get, set and delete'
+    );
   }
   if (kind === OperationKind.Get && after !== null) {
     return 'a causal get names the writes that it must see in its context, not in `after`';
   }
   if (ttlMs === NO_TTL) return 'a causal value cannot omit the time to live of its namespace';
   if (condition === ConditionKind.None || condition === ConditionKind.IfMissing) return null;
-  return 'a causal namespace takes no condition: another replica may write at the same time';
+  return (
+    'a causal namespace does not support conditions, because another replica may write at ' +
+    'the same time'
+  );
 }
 
 /** True if any key is causal. If there are several keys, the operation is then refused. */

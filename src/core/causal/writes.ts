@@ -138,7 +138,8 @@ export class CausalWrites {
         const kept = storedClock(operation, clock, Math.max(least, context.clock));
         this.log(request, operation, bucket, { clock: kept, origin, context }, latest);
       } else {
-        const why = 'the write may be a late copy: what had its clock may have been deleted since';
+        const why =
+          'the write may be a delayed duplicate of one whose value has since been deleted';
         this.refuse(request, bucket, least, why);
       }
     } else if (isLater({ clock, origin }, latest)) {
@@ -190,7 +191,7 @@ export class CausalWrites {
     const { self, view, outbox } = this.host;
     const { identity: user } = operation;
     if (!this.unsafe.hasCapacity(user)) {
-      const why = `the disk is behind: ${this.unsafe.refusal(user)}`;
+      const why = `the disk cannot keep up with the writes: ${this.unsafe.refusal(user)}`;
       this.host.requests.refuse(request, bucket.id, Code.Overloaded, why);
       return;
     }

@@ -51,7 +51,7 @@ export function protocolProblem(
   return new IncompatibleBuild(
     what,
     isTooOld
-      ? `use a newer build than ${build.name}: a finalized upgrade cannot be taken back`
+      ? `use a newer build than ${build.name}: a finalized upgrade cannot be rolled back`
       : 'upgrade one minor version at a time, each with `kvs-client upgrade finalize`',
   );
 }

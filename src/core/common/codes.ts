@@ -93,7 +93,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     4,
     false,
     true,
-    'another commit holds one of the keys; try again',
+    'another transaction has locked one of the keys; try again',
   ),
   [Code.NotPrimary]: row(
     'NOT_PRIMARY',
@@ -117,7 +117,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     5,
     true,
     true,
-    'try again; `kvs-client status` says what is missing',
+    'try again; `kvs-client status` shows what is missing',
   ),
   [Code.OutcomeUnknown]: row(
     'OUTCOME_UNKNOWN',
@@ -184,7 +184,8 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     1,
     false,
     true,
-    'free space in it, or raise its quota: `kvs-client namespace set NAME --max-size SIZE`',
+    'delete keys in the namespace, or raise its quota: `kvs-client namespace set NAME ' +
+      '--max-size SIZE`',
   ),
   [Code.Compacted]: row(
     'COMPACTED',
@@ -200,7 +201,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     4,
     false,
     true,
-    'stop what needs the lock, and take it again',
+    'stop the work that needs the lock, and acquire it again',
   ),
   [Code.LeaseEnded]: row(
     'LEASE_ENDED',
@@ -208,7 +209,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     4,
     false,
     true,
-    'stop what needs it, and take a new one',
+    'stop the work that needs the lease, and acquire a new one',
   ),
   [Code.KeyNotFound]: row(
     'KEY_NOT_FOUND',

@@ -32,7 +32,10 @@ export function sumOf(
   const before = value === null ? 0 : fromDecimal(value);
   const sum = (before ?? 0) + amount;
   if (before === null || !Number.isSafeInteger(sum)) {
-    const why = before === null ? 'the value is not a whole number' : 'the sum is too large';
+    const why =
+      before === null
+        ? 'the value is not a whole number'
+        : 'the sum is outside the range of safe integers';
     return { code: Code.CannotAdd, detail: `${why}; accepted: ${DECIMAL_RANGE}` };
   }
   if (sum >= 0 || !ifNotNegative) return sum;

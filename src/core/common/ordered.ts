@@ -495,7 +495,7 @@ export function writesIn(
 
 /** Reason for users why a write that names the lease is refused. */
 export function hasEnded(lease: LeaseId): string {
-  return `lease ${lease} has ended with its keys, or never existed`;
+  return `lease ${lease} has expired, was revoked, or never existed`;
 }
 
 /** Reason for users why a read or a compaction is refused with `FutureRevision`. */

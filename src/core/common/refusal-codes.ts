@@ -30,13 +30,13 @@ export type CallErrorCode =
   | 'INVALID'
   /** A step of a transaction keeps the value or the lease of a key that does not exist. */
   | 'KEY_NOT_FOUND'
-  /** The lease was not renewed in time, or was revoked. */
+  /** The lease has expired, or was revoked. */
   | 'LEASE_ENDED'
   /** A lease with this id exists. */
   | 'LEASE_EXISTS'
   /** A write `under` a lock was refused, because the lock is lost. */
   | 'LOCK_LOST'
-  /** The lock was not free in time. */
+  /** The lock did not become free in time. */
   | 'LOCK_TIMEOUT'
   /** The user lacks a permission. */
   | 'NOT_ALLOWED'
@@ -58,9 +58,9 @@ export type CallErrorCode =
   | 'UNAVAILABLE'
   /** A stored value is not the text or the JSON that the handle expects. */
   | 'UNDECODABLE'
-  /** The cluster was replaced, or a token, cursor or lock is of another one. */
+  /** The cluster was replaced, or a token, cursor or lock belongs to another one. */
   | 'WRONG_CLUSTER'
-  /** The namespace was deleted, or a token, cursor or lock is of another one. */
+  /** The namespace was deleted, or a token, cursor or lock belongs to another one. */
   | 'WRONG_NAMESPACE';
 
 /** Refusals of administrative commands and of registrations. The message has the details. */
@@ -69,7 +69,7 @@ export type AdminErrorCode =
   | 'ADDRESS_REFUSED'
   /** The user `root` is always an administrator. */
   | 'ALWAYS_ADMIN'
-  /** The request names things that exclude each other, such as `admin` and a prefix. */
+  /** The request has fields that cannot be combined, such as `admin` and a prefix. */
   | 'AMBIGUOUS'
   /** The server has the only in-sync copy of a bucket. */
   | 'DATA_LOSS'
@@ -101,9 +101,9 @@ export type AdminErrorCode =
   | 'NO_SPACE'
   /** The view leader is taking its view from the servers. */
   | 'RECOVERING'
-  /** The view leader has ended the registration of a server, which then repeats it. */
+  /** The view leader has cancelled the registration of a server, which then registers again. */
   | 'REGISTER_AGAIN'
-  /** The cluster has given up the server and its data. */
+  /** The server was permanently removed from the cluster. */
   | 'SERVER_IS_GIVEN_UP'
   /** The server is up: drain it and stop it first. */
   | 'SERVER_IS_UP'

@@ -140,7 +140,7 @@ export class Election {
     this.succession.onStoreAway(this.isLongAway, ranMs);
     tenure?.onStoreAway();
     if (this.holds && this.mayBeReplaced()) {
-      this.resign('it has lost the store, and a standby may have taken over');
+      this.resign('it cannot use the view store, and a standby may have taken over');
     } else if (tenure?.isStale === false && this.isLongAway) {
       tenure.expire();
       this.claim(this.record);
@@ -326,7 +326,7 @@ export class Election {
     const turn = this.callers.count(ranMs) > 0 ? rank : Infinity;
     const why = mustWait ? '' : succession.verdict(turn, link.answeredMs, ranMs);
     if (why !== '' && link.wanted === null) {
-      const reason = this.recovers ? 'this view leader is to recover the view' : why;
+      const reason = this.recovers ? 'this view leader was started with --recover' : why;
       this.outbox.note(`claiming the active role, because ${reason}`);
       this.claim(record);
       this.isClaiming = true;
@@ -391,7 +391,7 @@ export class Election {
     const isOwn = active?.id === settings.self.id;
     if (this.holds && !isOwn) succession.onDeposed(this.ranMs);
     if (!isOwn && active?.id !== former.active?.id) this.callers.clear();
-    if (this.holds) this.resign(active && !isOwn ? describe(active) : 'the store was changed');
+    if (this.holds) this.resign(active && !isOwn ? describe(active) : 'the view store was changed');
     succession.follow(active, this.ranMs);
     const [known, sound] = [soundView(former), soundView(record)];
     if (record.movedTo !== '') this.halt('moved');
@@ -417,7 +417,7 @@ export class Election {
     if (!lacksView(record, epoch, viewAtMs)) return false;
     const known = Array.from(record.view.members.values()).find((one) => one.id === id);
     const server = known?.ordinal ?? id;
-    this.resign(`server ${server} has a view that it does not know`);
+    this.resign(`server ${server} has a view that is not in the view store`);
     const loss = `it has epoch ${record.view.epoch}, and lacks epoch ${epoch} of server ${server}`;
     this.claim({ ...record, loss });
     return true;
@@ -450,5 +450,5 @@ export class Election {
 }
 
 function describe({ address }: Candidate): string {
-  return `the store names the one at ${address}`;
+  return `the view store names the view leader at ${address}`;
 }

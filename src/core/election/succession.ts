@@ -175,7 +175,9 @@ export class Succession {
       this.state === 'checking' && now - this.stateSinceMs >= CHECK * this.silenceMs;
     if (isChecked && now - this.silentSinceMs >= patienceMs) return `${who} does not answer`;
     if (this.storelessMs === null) return '';
-    return storeAnsweredMs - this.storelessMs >= 2 * patienceMs ? `${who} has lost the store` : '';
+    return storeAnsweredMs - this.storelessMs >= 2 * patienceMs
+      ? `${who} cannot use the view store`
+      : '';
   }
 
   isWary(now: number): boolean {

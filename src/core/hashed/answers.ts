@@ -67,6 +67,6 @@ export function recalled(
   // The table does not have where the step ended, so the next one begins at the same key.
   result.more = write === OperationKind.Clear;
   result.participants = participants;
-  if (!committed) result.detail = 'the commit was aborted';
+  if (!committed) result.detail = 'the transaction was aborted';
   return result;
 }

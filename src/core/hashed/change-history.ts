@@ -101,9 +101,10 @@ export class ChangeHistory {
         const changes = changesFor(follow, found);
         host.requests.answer(request, followed(host, [bucket], found.upTo, changes));
       } else if (commitPoint <= after && after < last) {
-        const why = 'the entries are not committed here yet';
+        const why = 'the log entries are not committed on this server yet';
         host.requests.refuse(request, NO_LOG, Code.Unavailable, why);
-      } else host.requests.refuse(request, NO_LOG, Code.Compacted, 'the log is not kept here');
+      } else
+        host.requests.refuse(request, NO_LOG, Code.Compacted, 'this server does not hold the log');
     });
   }
 

@@ -69,7 +69,7 @@ export class LogFeed {
         host.requests.refuse(request, state.id, Code.Unavailable, why);
         return;
       }
-      const why = `bucket ${bucket} has no history from there`;
+      const why = `bucket ${bucket} no longer has the changes after this position`;
       host.requests.refuse(request, state.id, Code.Compacted, why);
       return;
     }

@@ -74,7 +74,7 @@ export class ReplacedValues {
       if (record !== undefined) bytes += bare(record).length;
       if (bytes <= LIMITS.setrBytes) continue;
       const most = `at most ${LIMITS.setrBytes} bytes`;
-      return `a setr replaces ${most} in a namespace with previous values; nothing was written`;
+      return `a setr may replace ${most} in a namespace with previous values; nothing was written`;
     }
     return '';
   }

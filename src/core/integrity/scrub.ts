@@ -321,7 +321,7 @@ export class Scrub {
       else this.different.set(name, { what: { bucket, sequence, server }, ...known, keys: left });
       if ((left === undefined) === (known === undefined)) continue;
       const { self, outbox } = this.host;
-      const what = differs ? 'other records' : 'the same records again';
+      const what = differs ? 'different records' : 'the same records again';
       const detail = `server ${server} and its primary, server ${self}, hold ${what}`;
       outbox.alarm({ kind: differs ? 'differs' : 'agrees', bucket, server, sequence, detail });
     }

@@ -30,7 +30,7 @@ import { WritePauses } from './write-pauses.js';
 
 /** Bound of the uncommitted values that expires have logged again, because requests are small. */
 const KEPT_VALUE_BYTES = 8 * 1024 * 1024;
-const ENDS = wait('the bucket gets another log');
+const ENDS = wait('the bucket is moving to another replicated log');
 const { Arrival, Turn, Confirm, Open, Write, Ending, Lock, Pause, Resolved, Lease } = Gate;
 
 /** What the gates use of `Serving`. */
@@ -137,7 +137,7 @@ export class Admission implements Gates {
 
   /** A new primary first commits the entries that it inherited, and outwaits the former lease. */
   private ready(): Verdict {
-    return this.primary.ready ? PROCEED : wait('the primary is taking over');
+    return this.primary.ready ? PROCEED : wait('a new primary is taking over');
   }
 
   /**
@@ -183,7 +183,8 @@ export class Admission implements Gates {
     const { host, turns } = this;
     if (!isQueued || isOverdue(host.now - host.parking.sinceMs(request), timeoutMs)) return PROCEED;
     // First, or each transaction that locks the key would move the whole queue to another group.
-    if (turns.isTaken(key)) return wait('other updates of the key came first', key, Code.Conflict);
+    if (turns.isTaken(key))
+      return wait('the update is queued behind other updates of the key', key, Code.Conflict);
     // A get that waits after it has taken its turn would queue again.
     const verdict = this.lock(key) ?? this.lease(request);
     if (verdict === PROCEED) turns.take(key, host.now);
@@ -195,7 +196,7 @@ export class Admission implements Gates {
     if (this.primary.confirmedMs > this.host.parking.sinceMs(request)) return PROCEED;
     this.isConfirming = true;
     this.host.peers.hastenBeacons();
-    return wait('a secondary does not answer the beacons of the primary');
+    return wait("a secondary does not acknowledge the primary's lease renewals");
   }
 
   /** An ordered namespace is unavailable while a backup is restored into it. */
@@ -283,12 +284,12 @@ export class Admission implements Gates {
     const holder = participant.locks.holder(key);
     if (holder === undefined) return PROCEED;
     participant.hasten(holder);
-    return wait('a distributed commit holds the key', key);
+    return wait('a distributed transaction has locked the key', key);
   }
 
   /** A write waits while one of its keys `isPaused`. */
   private pause(operation: Operation, key = operation.key): Verdict {
-    const why = 'the key waits for other requests';
+    const why = 'writes to the key are paused for other requests';
     if (operation.writes === null) return this.isPaused(key) ? wait(why, key) : PROCEED;
     for (const one of changesOf(operation)) if (this.isPaused(one.key)) return wait(why, one.key);
     return PROCEED;

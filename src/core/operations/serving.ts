@@ -31,7 +31,7 @@ import { OrderedAccess } from './ordered-access.js';
 import { UncommittedRequests } from './uncommitted-requests.js';
 import { WaitingForCommit } from './waiting-for-commit.js';
 
-const TOO_FEW = 'it is logged, on fewer replicas than a write needs';
+const TOO_FEW = 'the write is logged, but on fewer replicas than it needs';
 
 /** A primary with the operations on its log. */
 export type ServedPrimary = Primary<Serving>;

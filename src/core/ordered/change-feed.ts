@@ -119,7 +119,7 @@ export class ChangeFeed {
     const isLost = gaps.some(({ after, end }) => start > after && start < end - 1);
     if (isLost || start < watchableAfter(state)) {
       const oldest = readableFrom(state, start);
-      const why = `the changes of revision ${start + 1} were removed; watch after ${oldest}`;
+      const why = `the changes of revision ${start + 1} were compacted; watch after ${oldest}`;
       this.host.requests.refuse(request, this.log.id, Code.Compacted, why, oldest);
       return;
     }

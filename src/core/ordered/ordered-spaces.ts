@@ -228,7 +228,12 @@ export class OrderedSpaces implements SpaceWriter {
         this.restores.submit(request, operation, space, ordered);
         break;
       case 'follow':
-        this.host.requests.refuse(request, this.log.id, Code.Invalid, 'the namespace is ordered');
+        this.host.requests.refuse(
+          request,
+          this.log.id,
+          Code.Invalid,
+          'this kind of watch does not work in an ordered namespace',
+        );
         break;
     }
   }
@@ -419,7 +424,7 @@ export class OrderedSpaces implements SpaceWriter {
       return refusal(Code.FutureRevision, isInFuture(ordered.revision, revision), revision);
     }
     const { compacted } = this.rows.stateOf(space, true);
-    const why = `the history before revision ${compacted} was dropped already`;
+    const why = `the history before revision ${compacted} is already compacted`;
     return refusal(Code.Compacted, why, compacted);
   }
 

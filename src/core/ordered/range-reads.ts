@@ -242,6 +242,6 @@ export function refusalAt(
     return { code: Code.FutureRevision, detail: isInFuture(wanted, newest), version: newest };
   }
   const version = readableFrom(state, wanted);
-  const detail = `revision ${wanted} was removed; the oldest one that is left is ${version}`;
+  const detail = `revision ${wanted} was compacted; the oldest one that is left is ${version}`;
   return { code: Code.Compacted, detail, version };
 }

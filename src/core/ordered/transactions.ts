@@ -38,7 +38,7 @@ import { loggedBytes } from './transaction-writes.js';
 
 const CHANGES_TOO_MUCH =
   'the keys and values that the transaction changes are too large for one entry of the log; ' +
-  'nothing was changed; divide it';
+  'nothing was changed; split the transaction';
 
 /**
  * The transactions of ordered namespaces (O1). Each is judged when it arrives, against the newest

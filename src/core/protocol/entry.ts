@@ -234,7 +234,7 @@ export function checkSize(entry: Entry): void {
   if (bytes <= LIMITS.entryBytes) return;
   throw new EntryTooLarge(
     `the request needs ${bytes} bytes in the log, and an entry has at most ` +
-      `${LIMITS.entryBytes}; no key was changed; divide the request`,
+      `${LIMITS.entryBytes}; no key was changed; split the request`,
   );
 }
 

@@ -14,7 +14,7 @@ const COUNTED_ROWS = 20;
 const MOST_ROUNDS = 8;
 /** Work with more rows looks for cold ones also on a fast disk, which it may find to be slow. */
 export const MANY_ROWS = 32;
-const LATE = 'the disk has too many reads to do';
+const LATE = 'the disk is overloaded with reads';
 
 interface FetchHost {
   readonly now: number;

@@ -46,7 +46,8 @@ export const BEFORE_LOSS =
 /** Detail of the refusal of a write that does not state when it was numbered. */
 export const SOON_AFTER_LOSS =
   `a data loss was accepted less than ${DEDUP_AGE_MS / 60_000} minutes ago, so a new write ` +
-  'cannot be told from a retry whose result is lost; send new writes without an idempotency key';
+  'cannot be distinguished from a retry whose result is lost; send new writes without an ' +
+  'idempotency key';
 
 /**
  * Stands for the clients whose results an accepted loss has destroyed. The first entry after the

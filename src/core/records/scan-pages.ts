@@ -88,7 +88,7 @@ export function nextStep(step: ScanStep, last: Key): ScanStep {
 }
 
 /** Why a scan is refused whose client has stopped waiting. */
-export const LATE_SCAN = 'the scan did not end in time';
+export const LATE_SCAN = 'the scan did not finish in time';
 
 /** Returns a record as a scan answers with it. `ttlMs`: 0 if it does not expire. */
 export function scanned(

@@ -117,7 +117,7 @@ export class OperationRouter {
     if (to === undefined || to === host.self || member?.state !== MemberState.Up) {
       const why =
         to === host.self
-          ? 'the primary compares its log with the other replicas after a start'
+          ? 'the primary has restarted, and is comparing its log with the other replicas'
           : `server ${to ?? '?'}, which holds the key, is down`;
       host.parking.add(request, operation, log, Code.Unavailable, why);
     } else if (operation.hops >= LIMITS.hops) {

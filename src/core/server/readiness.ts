@@ -70,9 +70,9 @@ export function serviceOf(server: ServerFacts, now: number): Service {
   const limits = [
     ...limit(
       own.comparing_log,
-      'are closed: it compares its log with other servers after its start',
+      'are unavailable: it has restarted, and is comparing its log with other servers',
     ),
-    ...limit(own.no_lease, `are closed: server ${list(silent)} does not answer`),
+    ...limit(own.no_lease, `are unavailable: server ${list(silent)} does not answer`),
     ...limit(own.too_few_replicas, 'take no writes: there are too few in-sync replicas'),
     ...limit(own.disk_full, `take only deletes: the disk of server ${list(full)} is nearly full`),
   ];
@@ -83,8 +83,8 @@ export function serviceOf(server: ServerFacts, now: number): Service {
 export function exclusionOf({ view, self }: ServerFacts): string {
   const member = view.members.get(self);
   if (member === undefined || member.state === MemberState.Up) return '';
-  const why = 'it does not hear this server, or cannot connect to it';
-  return `the view leader has this server as down: ${why} at ${member.address}`;
+  const why = 'it receives no heartbeats from this server, or cannot connect to it';
+  return `the view leader considers this server down: ${why} at ${member.address}`;
 }
 
 /** Returns why no other server may go although all are in sync (M3), or ''. */
@@ -101,7 +101,10 @@ export function silenceOf(server: ServerFacts, now: number): string {
   const peers = peersOf(server);
   const isSilent = peers.every((peer) => now - server.lease.heardMs(peer) >= CUT_OFF_MS);
   if (peers.length === 0 || !isSilent) return '';
-  return `this server hears neither the view leader nor server ${list(new Set(peers))}`;
+  return (
+    'this server receives messages from neither the view leader nor server ' +
+    `${list(new Set(peers))}`
+  );
 }
 
 /**
@@ -123,7 +126,7 @@ export class StartGate {
     const short = bucketsShort(server);
     if (short > 0) return `${cause}, and ${short} buckets need a copy before a server may stop`;
     const link = silentLink(server, -Infinity);
-    if (link !== null) return `${cause}, and servers ${link.join(' and ')} do not hear each other`;
+    if (link !== null) return `${cause}, and servers ${link.join(' and ')} cannot reach each other`;
     this.isOpen = isUp(view, self) && view.rows.some(({ replicas }) => replicas.includes(self));
     return '';
   }
@@ -144,7 +147,7 @@ export class LinkGate {
     this.missedMs = link === null ? Infinity : Math.min(this.missedMs, now);
     // Servers that have just become secondaries of one log need time for their first probes.
     if (link === null || now - this.missedMs < silentMs) return '';
-    return `servers ${link.join(' and ')} do not hear each other, and need their primary`;
+    return `servers ${link.join(' and ')} cannot reach each other, and need their primary`;
   }
 }
 

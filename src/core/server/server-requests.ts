@@ -67,7 +67,7 @@ export class ServerRequests implements Requests {
     }
     for (const request of this.open.abandoned(now)) {
       const code = isWrite(this.open.get(request)!) ? Code.OutcomeUnknown : Code.Unavailable;
-      this.refuse(request, NO_LOG, code, 'the operation did not end within its timeout');
+      this.refuse(request, NO_LOG, code, 'the operation did not finish within its timeout');
     }
   }
 
@@ -94,7 +94,7 @@ export class ServerRequests implements Requests {
     const again = stamp === null ? operation : stamped(operation, { ...stamp, isFirm: true });
     if (operation.timeoutMs > 0 && this.causal.mayRepeat(operation)) this.route(request, again);
     else {
-      const why = 'the server that holds the key went silent';
+      const why = 'the server that holds the key stopped responding';
       this.refuse(request, NO_LOG, Code.Unavailable, why);
     }
   }

@@ -32,7 +32,8 @@ import { stillQueued } from './waiting-votes.js';
 const SILENCE_MS = 5000;
 /** Most groups of one Forget entry, and how long it waits for more, ms. */
 const FORGET = { most: 64, afterMs: 100 } as const;
-const WAITED = 'its time ended in the queue of a key or log; no key was changed; allow more time';
+const WAITED =
+  'the transaction timed out in the queue of a key or log; no key was changed; raise the timeout';
 /** Stands in a decision for a member that has left, and so gets no result. */
 const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 

@@ -380,9 +380,10 @@ export class Participant {
   ): Objection {
     const { primary, serving, host } = this;
     const verdict = primary.state.dedup.lookup(client, clientSequence);
-    if (verdict === 'resolved') return conflict('the request is outdated');
+    if (verdict === 'resolved') return conflict('the client has already resolved this request');
     if (verdict !== 'new') return conflict(REUSED);
-    if (primary.isEnding && !isOurs) return conflict('a log that takes part is about to end');
+    if (primary.isEnding && !isOurs)
+      return conflict('keys of the transaction are moving to another replicated log');
     if (log !== primary.state.id) return REGROUPED;
     if (!primary.writable) return TOO_FEW;
     const detail = primary.noSpaceFor(writes);

@@ -56,7 +56,10 @@ export interface ServedLog extends LogOperations {
 }
 
 /** Why a transaction is aborted whose writes were grouped by other logs than those that run. */
-export const REGROUPED = { code: Code.Conflict, detail: 'the keys have got other logs meanwhile' };
+export const REGROUPED = {
+  code: Code.Conflict,
+  detail: 'keys of the transaction have moved to another replicated log',
+};
 export const TOO_FEW = {
   code: Code.NotEnoughReplicas,
   detail: 'too few in-sync replicas for a write',

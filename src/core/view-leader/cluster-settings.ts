@@ -69,7 +69,10 @@ export class ClusterSettings {
 
   /** Call with the highest version that a server reports. */
   onVersion(reported: Version): void {
-    this.setFloor(floorAfterReport(this.floor, reported), 'a log is far above the floor');
+    this.setFloor(
+      floorAfterReport(this.floor, reported),
+      'the versions of a log are far above the version floor',
+    );
   }
 
   private get floor(): Version {
@@ -92,7 +95,7 @@ export class ClusterSettings {
       raised === null ? 0 : floorAfterLoss(raised.floor, now - raised.atMs, wallMs),
       raised?.floor === floor ? 0 : floorAfterLoss(floor, null, wallMs),
     );
-    this.raiseVersions(firstRevision, 'a loss is accepted');
+    this.raiseVersions(firstRevision, 'a data loss is accepted');
     const lost = liveNamespaces(draft).filter(({ number, history }) => {
       return history !== undefined && buckets.has(bucketOf(keyIn(number, ''), draft));
     });
@@ -140,7 +143,7 @@ function objectionTo(changed: ViewParameters, before: ViewParameters): OperatorR
     return cannot('NOT_WITH_SHARDS', `every server of a shard holds its data: ${hint}`);
   }
   if (replicaCount < 1 || replicaCount > LIMITS.replicas || minInSync < 1) {
-    const range = `replicas is from 1 to ${LIMITS.replicas}, and min-in-sync at least 1`;
+    const range = `replicas must be from 1 to ${LIMITS.replicas}, and min-in-sync at least 1`;
     return cannot('INVALID', `${range}; nothing was changed`);
   }
   if (minInSync <= replicaCount) return null;

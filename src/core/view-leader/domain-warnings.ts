@@ -108,7 +108,7 @@ function riskOf(view: View, row: LogRow, copies: number, most: number): Risk | n
 function remedy({ parameters }: View, kind: Kind, risk: Risk, finding: Finding): string {
   const hasShards = parameters.policy === 'shards';
   if (finding.isAvoidable && !hasShards) {
-    return 'a move that spreads them is not done: see `kvs-client rebalance status`';
+    return 'a move that spreads them has not finished: see `kvs-client rebalance status`';
   }
   const where = kind === 'zone' ? 'in another zone' : 'on another machine';
   const orMove = finding.isAvoidable
@@ -139,9 +139,9 @@ function leaderWarning(
   const who = leaders.length === 1 ? 'the only view leader' : 'all live view leaders';
   const where = named(view, kind, new Set([name]));
   return [
-    `the loss of ${where} stops reads and writes, because it has ${who} ` +
-      `and server ${mate.ordinal}; give the view leader a ${kind} of its own, or run a standby ` +
-      `in another place: see docs/production.md`,
+    `the loss of ${where} stops reads and writes, because it runs ${who} and server ` +
+      `${mate.ordinal}; give the view leader a ${kind} of its own, or run a standby in another ` +
+      'place: see docs/production.md',
   ];
 }
 

@@ -258,12 +258,13 @@ export class FailureDetector {
     const all = present + earlier;
     const what =
       all === 1
-        ? 'the only server with data vanished'
-        : `${vanished + earlier} of ${all} servers vanished`;
-    const why = vanished < present ? ', and no other server misses them' : '';
+        ? 'the only server with data stopped sending heartbeats'
+        : `${vanished + earlier} of ${all} servers stopped sending heartbeats`;
+    const why = vanished < present ? ', but no other server reports them as unreachable' : '';
     const brake =
-      `${what}${why}: the cause is a stop, a lack of CPU time, or a view leader that is cut off; ` +
-      'nothing is changed until they are back or are missed';
+      `${what}${why}: they were stopped, lack CPU time, or the view leader is cut off from ` +
+      'them; the view stays unchanged until they are back, or other servers report them ' +
+      'as unreachable';
     // Servers without data can leave, because no bucket changes.
     const mayLeave = (server: Ordinal): boolean => leaving.has(server) || !hasData(server);
     return { down: away.filter(mayLeave), replaced: [], brake };

@@ -29,9 +29,10 @@ export class FoundingGuard {
   refusalOf({ clusterId }: Registrant, now: number): RegisterAnswer | null {
     if (this.objection === '' && clusterId !== '' && clusterId !== this.ownId) {
       this.objection =
-        `the view leader has no view, but servers of cluster ${clusterId} register with it, ` +
-        'so it founds none; their data is kept; start it with its former data directory, or with ' +
-        '--recover if that is lost; for a new cluster, stop those servers and restart it';
+        `the view leader has no view, but servers of cluster ${clusterId} register with it, so ` +
+        'it creates no new cluster; their data is kept; start it with its former data ' +
+        'directory, or with --recover if that is lost; for a new cluster, stop those servers ' +
+        'and restart it';
     }
     if (this.objection !== '') return { ok: false, code: VIEW_LOST, message: this.objection };
     if (now >= this.untilMs) return null;

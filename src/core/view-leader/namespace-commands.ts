@@ -48,10 +48,10 @@ export class NamespaceCommands {
     const badName = nameProblem(name);
     if (badName !== '') return unchanged('INVALID', badName);
     if (mode !== Mode.Strong && mode !== Mode.Causal) {
-      return unchanged('INVALID', 'the mode of a namespace is strong or causal');
+      return unchanged('INVALID', 'the mode of a namespace must be strong or causal');
     }
     if (!(ttlMs >= 0 && ttlMs <= LIMITS.ttlMs)) {
-      return unchanged('INVALID', 'values live for at most 10 years');
+      return unchanged('INVALID', 'the time to live must be at most 10 years');
     }
     if (history !== null && (mode !== Mode.Strong || ttlMs > 0)) {
       const why =
@@ -61,7 +61,8 @@ export class NamespaceCommands {
       return unchanged('INVALID', why);
     }
     if (previous && (mode !== Mode.Strong || history !== null)) {
-      const why = history === null ? 'a causal one cannot be watched' : 'an ordered one has them';
+      const why =
+        history === null ? 'a causal one cannot be watched' : 'an ordered one always keeps them';
       return unchanged('INVALID', `only a hashed strong namespace logs previous values; ${why}`);
     }
     const problem = this.objectionTo(replicas);
@@ -77,7 +78,7 @@ export class NamespaceCommands {
         present.history?.ms === history?.ms &&
         present.history?.bytes === history?.bytes;
       if (isSame && present.replicas === replicas) return { ok: true, namespace: present };
-      return unchanged('EXISTS', `namespace ${name} is there already, with other settings`);
+      return unchanged('EXISTS', `namespace ${name} already exists, with different settings`);
     }
     const [first, last] =
       history === null ? [1, FIRST_ORDERED - 1] : [FIRST_ORDERED, MOST_NAMESPACES];
@@ -170,19 +171,20 @@ export class NamespaceCommands {
   private objectionTo(replicas: number): OperatorRefusal | null {
     const { bucketCount, policy } = this.draft.parameters;
     if (!Number.isInteger(replicas) || replicas < 0 || replicas > LIMITS.replicas) {
-      return unchanged('INVALID', `a namespace has 1 to ${LIMITS.replicas} replicas`);
+      return unchanged('INVALID', `a namespace must have 1 to ${LIMITS.replicas} replicas`);
     }
     if (replicas > 0 && policy === 'shards') {
       return unchanged(
         'NOT_WITH_SHARDS',
-        'with the policy shards every server of a shard holds its data: replicas are not counted',
+        'with the policy shards every server of a shard holds its data, so a namespace cannot ' +
+          'set a number of replicas',
       );
     }
     if (firstOf(this.poolFor(replicas) + 1, bucketCount) <= MOST_BUCKETS) return null;
     return unchanged(
       'TOO_MANY_BUCKETS',
-      `a number of replicas of its own takes another ${bucketCount} buckets, and a cluster has ` +
-        `at most ${MOST_BUCKETS}`,
+      `a namespace with its own number of replicas needs another ${bucketCount} buckets, and a ` +
+        `cluster has at most ${MOST_BUCKETS}`,
     );
   }
 
@@ -203,5 +205,5 @@ export class NamespaceCommands {
 export function nameProblem(name: string): string {
   if (NAME.test(name)) return '';
   const rule = "1 to 63 of a-z, 0-9, '.', '_' and '-', beginning with a letter or a digit";
-  return `${JSON.stringify(name)} cannot name a namespace: ${rule}`;
+  return `${JSON.stringify(name)} is not a valid name for a namespace: ${rule}`;
 }

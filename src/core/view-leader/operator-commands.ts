@@ -74,7 +74,7 @@ export class OperatorCommands {
     if (!undo && !others.some((other) => this.leader.isLive(other.ordinal))) {
       return cannot(
         'NO_SERVERS',
-        `no other server is up that could take what server ${ordinal} holds`,
+        `no other server is up that could take the data of server ${ordinal}`,
       );
     }
     const refusal = undo
@@ -159,8 +159,8 @@ export class OperatorCommands {
   steer({ paused, cancel = false }: Steering): Steered {
     const { parameters } = this.draft;
     if (cancel && parameters.policy === 'shards') {
-      const hint = 'ask for the former shards instead: shards reshard, or shards add-member';
-      return cannot('NOT_WITH_SHARDS', `a change of shards is not taken back; ${hint}`);
+      const hint = 'change the shards back instead: shards reshard, or shards add-member';
+      return cannot('NOT_WITH_SHARDS', `a change of shards cannot be cancelled; ${hint}`);
     }
     const back = (row: LogRow): LogRow =>
       this.mayReturn(row) ? { ...row, target: row.before } : row;

@@ -91,7 +91,11 @@ export function previewOf(view: View, disks: DiskBudget, supposed: Supposition):
   const known = Array.from(view.members.values());
   const { added, without, only } = supposed;
   if (added > MOST_ADDED) {
-    return { ok: false, code: 'INVALID', message: `at most ${MOST_ADDED} servers can be supposed` };
+    return {
+      ok: false,
+      code: 'INVALID',
+      message: `at most ${MOST_ADDED} servers can be added in a preview`,
+    };
   }
   const named = [...without, ...(only ?? [])];
   const missing = named.find((id) => !known.some((member) => member.id === id));
@@ -105,7 +109,7 @@ export function previewOf(view: View, disks: DiskBudget, supposed: Supposition):
     ...newServers(known, added, view.parameters.shardCount),
   ];
   if (servers.length === 0 || view.rows.length === 0) {
-    return { ok: false, code: 'NO_SERVERS', message: 'no server would be left to hold anything' };
+    return { ok: false, code: 'NO_SERVERS', message: 'no server would be left to hold the data' };
   }
   const volumes = disks.volumes();
   const wanted = tableFor(servers, view, Array.from(view.logs.values()));

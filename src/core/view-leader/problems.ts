@@ -153,8 +153,8 @@ function smallShards({ view, observed }: Account): string {
   const who = small.length > 1 ? `shards ${numbers} each have` : `shard ${numbers} has`;
   const effect =
     least === 1
-      ? 'one server: its death stops its shard, and its disk has the only copy'
-      : `${least} servers: the death of one stops the writes of its shard ${waitText(observed)}`;
+      ? 'one server: its failure stops its shard, and its disk has the only copy'
+      : `${least} servers: the failure of one stops the writes of its shard ${waitText(observed)}`;
   const fewer = commandText('kvs-client settings set', `min-in-sync=${least - 1}`);
   return sentence(
     `${who} ${effect}`,
@@ -176,11 +176,11 @@ export function riskOf(account: Account): string {
     return Math.max(0, ...buckets.values());
   };
   const alone = mostOfOne(({ replicas }) => replicas.length === 1);
-  if (alone > 0) return `the death of one server can make ${alone} buckets unavailable`;
+  if (alone > 0) return `the failure of one server can make ${alone} buckets unavailable`;
   const tight = mostOfOne(({ replicas, floor }) => replicas.length === floor);
   if (tight === 0) return '';
   const wait = waitText(account.observed);
-  return `the death of one server can stop the writes of ${tight} buckets ${wait}`;
+  return `the failure of one server can stop the writes of ${tight} buckets ${wait}`;
 }
 
 function waitText({ writesWaitMs }: Account['observed']): string {

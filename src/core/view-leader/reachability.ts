@@ -292,7 +292,9 @@ export class Reachability {
       .filter((pair) => !pair.some((server) => this.unreachable.has(server)))
       .map((pair) => {
         const [one = '', other = ''] = pair.map((server) => draft.member(server)?.address);
-        const what = `servers ${pair.join(' and ')} do not hear each other, the view leader both`;
+        const what =
+          `servers ${pair.join(' and ')} cannot reach each other, although both reach ` +
+          'the view leader';
         const network = `check the network between ${one} and ${other}`;
         return `${what}: ${cpuAdvice(pair, isShort) ?? network}`;
       });

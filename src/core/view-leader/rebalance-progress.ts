@@ -258,7 +258,7 @@ export class RebalanceProgress {
     if (!this.runs) return;
     draft.setChange({ ...change, phase: ChangePhase.Done });
     // The change is not done yet, because the former copies are dropped afterwards.
-    const what = change.cancelled ? 'is taken back:' : 'has sent';
+    const what = change.cancelled ? 'is cancelled:' : 'has sent';
     draft.because(`view change ${change.number} ${what} ${recordsSent} records`);
   }
 

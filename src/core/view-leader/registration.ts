@@ -92,7 +92,7 @@ export function refusalOf(
   if (known === undefined && candidates(Array.from(members.values())).length >= LIMITS.servers) {
     return cannot(
       'TOO_MANY_SERVERS',
-      `the cluster has ${LIMITS.servers} servers, the most there can be; nothing was changed; ` +
+      `the cluster has ${LIMITS.servers} servers, which is the limit; nothing was changed; ` +
         'remove those that are gone, then start this one again',
     );
   }
@@ -101,8 +101,8 @@ export function refusalOf(
     const who = known ? `server ${known.ordinal}` : 'this server';
     return cannot(
       GIVEN_UP,
-      `${who} was removed and cannot come back; its data is kept; to join ` +
-        'again, as a new server, it takes another data directory',
+      `${who} was removed and cannot come back; its data is kept; to join again, as a new ` +
+        'server, it needs a new data directory',
     );
   }
   if (known !== undefined && known.incarnation > request.incarnation) {

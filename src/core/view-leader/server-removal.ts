@@ -255,14 +255,14 @@ export class ServerRemoval {
       const report = reports.get(other.ordinal);
       const isKnown = report?.incarnation === other.incarnation && report.epoch >= newest;
       if (!isKnown) {
-        const what = `server ${other.ordinal} has not said yet which copies it has`;
+        const what = `server ${other.ordinal} has not reported yet which copies it has`;
         return cannot('NOT_YET_KNOWN', `${what}; nothing was changed; try again in a few seconds`);
       }
       // It needs no lease of others, so two servers would serve the same bucket (V2).
       if (!dryRun && report.heard.includes(ordinal)) {
-        const witness = `server ${other.ordinal} hears it`;
+        const witness = `server ${other.ordinal} still receives its messages`;
         const what = `server ${ordinal} does not reach the view leader, but ${witness}`;
-        const hint = 'make sure that its process has ended, and try again in a few seconds';
+        const hint = 'make sure that its process has exited, and try again in a few seconds';
         return cannot('SERVER_IS_UP', `${what}; nothing was changed; ${hint}`);
       }
     }

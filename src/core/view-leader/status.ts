@@ -323,12 +323,14 @@ function storageWarnings(view: View, { reports }: StatusInputs): string[] {
       const bucket = isCausalStore(storeId) ? strongStore(storeId) : storeId;
       const where = `records of bucket ${bucket} on server ${server} are damaged`;
       const alone = (view.rows[bucket]?.replicas.length ?? 0) < 2;
-      const next = alone ? 'it has the only in-sync copy' : 'it asks the other replicas for them';
+      const next = alone
+        ? 'it has the only in-sync copy'
+        : 'it requests them from the other replicas';
       return `${where}: ${next}; its log names the keys that are lost`;
     }),
     ...differences.map(({ bucket, sequence, server: other }) => {
       const who = `server ${other} and its primary, server ${server}`;
-      return `bucket ${bucket}: ${who}, hold other records at log entry ${sequence}`;
+      return `bucket ${bucket}: ${who}, hold different records at log entry ${sequence}`;
     }),
   ]);
 }
@@ -434,7 +436,8 @@ function work(
 /** Reason why nothing moves; '' when there is none. */
 function obstacle(account: Account, { waiting, change, reports, space }: StatusInputs): string {
   const { view, learning } = account;
-  const joins = account.missing.length === 0 ? 'joins are gathered' : 'servers are missing';
+  const joins =
+    account.missing.length === 0 ? 'more servers may be about to join' : 'servers are missing';
   if (learning.length === 0) return waiting ? joins : space.obstacle;
   const down = copiesWaitFor(account);
   if (!learning.some(account.canCopy)) return space.obstacle || down;

@@ -56,7 +56,7 @@ export class UserCommands {
     const added = wanted.filter((grant) => !has(user, grant));
     if (added.length === 0) return DONE;
     if (user.grants.length + added.length > LIMITS.grants) {
-      return unchanged('TOO_MANY', `a user has at most ${LIMITS.grants} permissions`);
+      return unchanged('TOO_MANY', `a user can have at most ${LIMITS.grants} permissions`);
     }
     return this.change({ ...user, grants: [...user.grants, ...added] }, `${name} got permissions`);
   }
@@ -68,12 +68,12 @@ export class UserCommands {
     const reason = `${name} lost permissions`;
     if (access.admin) {
       if (user.isAdmin) return this.change({ ...user, isAdmin: false }, reason);
-      return unchanged('NOT_FOUND', `${name} is no administrator`);
+      return unchanged('NOT_FOUND', `${name} is not an administrator`);
     }
     const unwanted = this.grantsFor(access);
     if ('code' in unwanted) return unwanted;
     if (!unwanted.every((grant) => has(user, grant))) {
-      const what = 'a permission is revoked with the namespace and prefix of its grant';
+      const what = 'revoke a permission with the same namespace and prefix as it was granted with';
       return unchanged('NOT_FOUND', `${name} has no such permission: ${what}`);
     }
     const grants = user.grants.filter((grant) => !unwanted.some((one) => isSame(one, grant)));
@@ -169,11 +169,11 @@ export class UserCommands {
   private changeAll(next: Users, reason: string): UserAnswer {
     const { users } = this.draft;
     if (next.size > LIMITS.users && next.size > users.size) {
-      return unchanged('TOO_MANY', `a cluster has at most ${LIMITS.users} users`);
+      return unchanged('TOO_MANY', `a cluster can have at most ${LIMITS.users} users`);
     }
     const bytes = sizeOf(next);
     if (bytes > LIMITS.accessBytes && bytes > sizeOf(users)) {
-      return unchanged('TOO_MANY', 'the permissions of all users have at most 4 MiB together');
+      return unchanged('TOO_MANY', 'the permissions of all users must not exceed 4 MiB together');
     }
     this.draft.setUsers(next, reason);
     return DONE;
@@ -185,10 +185,11 @@ export class UserCommands {
     read,
     write,
   }: PermissionChange): Grant[] | OperatorRefusal {
-    if (!read && !write) return unchanged('NO_RIGHT', 'a permission is to read, to write or both');
+    if (!read && !write)
+      return unchanged('NO_RIGHT', 'a permission must allow reading, writing or both');
     if (prefix.length > LIMITS.grantPrefixBytes) {
       const most = LIMITS.grantPrefixBytes;
-      return unchanged('INVALID', `the prefix of a permission has at most ${most} bytes`);
+      return unchanged('INVALID', `the prefix of a permission must have at most ${most} bytes`);
     }
     const space = namespaceNamed(this.draft, name);
     if (name !== '' && space === undefined) {
@@ -252,7 +253,10 @@ function isSame(left: Grant, right: Grant): boolean {
 
 function badName(name: string): OperatorRefusal {
   const accepted = `1 to ${LIMITS.userNameBytes} of A-Z, a-z, 0-9, '.', '_', '@' and '-'`;
-  return unchanged('INVALID', `${JSON.stringify(name)} cannot name a user: ${accepted}`);
+  return unchanged(
+    'INVALID',
+    `${JSON.stringify(name)} is not a valid name for a user: ${accepted}`,
+  );
 }
 
 function alwaysAdmin(): OperatorRefusal {

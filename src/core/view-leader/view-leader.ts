@@ -490,7 +490,7 @@ export class ViewLeader {
   private onHeartbeat(from: Ordinal, beat: Heartbeat, now: number, outbox: LeaderOutbox): void {
     const member = this.draft.member(from);
     if (member?.incarnation !== beat.incarnation || stageOf(member) === 'removed') {
-      const message = 'this view leader does not know this start of the server';
+      const message = 'this process of the server is not registered with this view leader';
       outbox.send(from, { type: 'refusal', code: 'REGISTER_AGAIN', message });
       return;
     }
@@ -748,7 +748,7 @@ export class ViewLeader {
       if (secondary === undefined && primary !== heard) this.remaining.add(primary);
       else {
         const out = row.replicas.filter((server) => !change.replicas.includes(server)).join(', ');
-        this.draft.setRow(row, change, `server ${out} and another replica do not hear each other`);
+        this.draft.setRow(row, change, `server ${out} and another replica cannot reach each other`);
         this.draft.markFault();
       }
     }
@@ -769,7 +769,7 @@ export class ViewLeader {
       const [primary = NOBODY] = row.replicas;
       const change = this.followers.has(primary) ? broken.handedOver(row, this.mayLead) : null;
       if (change === null) continue;
-      draft.setRow(row, change, `server ${primary} and another primary do not hear each other`);
+      draft.setRow(row, change, `server ${primary} and another primary cannot reach each other`);
       draft.markFault();
     }
   }

@@ -151,10 +151,10 @@ export function accessObjection(
   if (forbidden === null) return null;
   const { Add, Snapshot } = OperationKind;
   if (kind === Snapshot) {
-    return `only an administrator may use snapshots, and ${identity} is none`;
+    return `only an administrator may use snapshots, and ${identity} is not one`;
   }
   if (operation.ordered?.type === 'restore') {
-    return `only an administrator may restore a history, and ${identity} is none`;
+    return `only an administrator may restore a history, and ${identity} is not one`;
   }
   const writes = !isRead(kind);
   // A write may depend on what it reads.

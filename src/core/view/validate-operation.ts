@@ -48,7 +48,7 @@ export function objection(
     if (problem !== null) return problem;
   }
   if (context !== null && !isForOrdered(operation) && keysOf(operation).some(isOrdered)) {
-    return invalid('an ordered namespace takes this only as a transaction');
+    return invalid('an ordered namespace accepts this operation only as a transaction');
   }
   if (hasForeignPart(operation)) {
     return invalid('the operation has a part that belongs to another kind of operation');
@@ -71,7 +71,7 @@ export function objection(
       return keyObjection(operation.key) ?? addObjection(operation);
     case OperationKind.Expire:
       if (operation.condition === ConditionKind.None) return keyObjection(operation.key);
-      return invalid('an expire has no condition');
+      return invalid('an expire cannot have a condition');
     case OperationKind.SetR:
       return writesObjection(operation);
     case OperationKind.GetR:
@@ -85,7 +85,7 @@ export function objection(
         return invalid('a clear needs a client id and a request number');
       }
       if (kind === OperationKind.Clear && operation.condition !== ConditionKind.None) {
-        return invalid('a clear has no condition');
+        return invalid('a clear cannot have a condition');
       }
       if (kind === OperationKind.Follow && !isFollow(operation)) {
         return invalid('a watch of hashed keys needs a range, and the bytes of their namespace');
@@ -99,7 +99,7 @@ export function objection(
       }
       // Their rows are no keys, so permissions for prefixes do not apply to them.
       if (isOrdered(operation.prefix)) {
-        return invalid('an ordered namespace is read by ranges');
+        return invalid('an ordered namespace must be read with range requests');
       }
       if (kind === OperationKind.Snapshot && operation.snapshot === null) {
         return invalid('the request is empty');
@@ -160,7 +160,7 @@ function orderedObjection({
     ordered.type === 'follow' ||
     changesNamespace(ordered) !== (kind === OperationKind.OrderedWrite)
   ) {
-    return invalid('the request is of another kind than its operation');
+    return invalid('the type of the request does not match the kind of its operation');
   }
   if (ordered.type === 'restore') return restoreObjection(ordered);
   if (ordered.type === 'grant') return grantObjection(ordered);
@@ -178,7 +178,7 @@ function orderedObjection({
   const isSingle = conditions.length + failure.length === 0 && success.length === 1;
   for (const step of stepsIn(ordered)) {
     if ((step.type === 'expire' || step.type === 'clear') && !(isSingle && step === success[0])) {
-      return invalid('an expire or a clear is the only part of its transaction');
+      return invalid('an expire or a clear must be the only part of its transaction');
     }
     const problem = stepObjection(key, step);
     if (problem !== null) return problem;
@@ -199,7 +199,7 @@ function sizeObjection(all: readonly Branches[]): { code: Code; detail: string }
     return null;
   }
   const detail =
-    `a transaction has at most ${setrWrites} conditions, as many steps in each branch, ` +
+    `a transaction can have at most ${setrWrites} conditions, as many steps in each branch, ` +
     `${nestedTransactions} nested ones, and ${transactionParts} conditions and steps in all`;
   return { code: Code.TooManySteps, detail };
 }
@@ -210,7 +210,7 @@ function readObjection(
   options?: ReadOptions,
 ): { code: Code; detail: string } | null {
   if (options?.after === undefined || isInRange(options.after, range)) return null;
-  return invalid('a read continues after a key of its range');
+  return invalid('the key after which a read continues must be in its range');
 }
 
 function stepObjection(space: string, step: KeyStep): { code: Code; detail: string } | null {
@@ -221,10 +221,10 @@ function stepObjection(space: string, step: KeyStep): { code: Code; detail: stri
     return keyObjection(space + step.key) ?? (grant ? grantObjection(grant) : null);
   }
   if (step.keepsValue === true && step.value.length > 0) {
-    return invalid('a put that keeps the value of its key names no value');
+    return invalid('a put that keeps the value of its key must not have a value');
   }
   if (step.keepsLease === true && step.lease !== 0) {
-    return invalid('a put that keeps the lease of its key names no lease');
+    return invalid('a put that keeps the lease of its key must not have a lease');
   }
   return keyObjection(space + step.key) ?? valueObjection(step.value);
 }
@@ -267,8 +267,8 @@ function branchObjection(steps: readonly Step[]): { code: Code; detail: string }
 }
 
 function grantObjection({ lease, ttlMs }: LeaseGrant): { code: Code; detail: string } | null {
-  if (lease === 0) return invalid('the id of a lease is not 0');
-  if (ttlMs < 1) return invalid('a lease lives for at least 1 ms');
+  if (lease === 0) return invalid('the id of a lease must not be 0');
+  if (ttlMs < 1) return invalid('the time to live of a lease must be at least 1 ms');
   if (ttlMs <= LIMITS.leaseTtlMs) return null;
   return tooLarge(`the time to live is ${ttlMs} ms; the limit is ${LIMITS.leaseTtlMs}`);
 }
@@ -276,17 +276,20 @@ function grantObjection({ lease, ttlMs }: LeaseGrant): { code: Code; detail: str
 function restoreObjection(part: RestorePart): { code: Code; detail: string } | null {
   const { oldest, keys, changes, leases, isLast } = part;
   if ((isLast || part.backup === 0) && keys.length + changes.length + leases.length > 0) {
-    return invalid('a last part, or one without a backup, has no keys, changes or leases');
+    return invalid(
+      'the last part of a restore, or one without a backup id, must have no keys, ' +
+        'changes or leases',
+    );
   }
   const isLater = keys.some((one) => one.value === null || one.modified > oldest);
   if (isLater || !arePossible(keys) || repeatKeys(keys)) {
-    return invalid(`the backup has keys that revision ${oldest} cannot have left`);
+    return invalid(`the backup has keys that are inconsistent with revision ${oldest}`);
   }
   for (const { revision, versions, deleted = [] } of changes) {
     const isOwn = versions.length > 0 && versions.every(({ modified }) => modified === revision);
     const fitsRanges = deleted.length === 0 || (areInOrder(deleted) && !repeatKeys(versions));
     if (isOwn && revision > FIRST_REVISION && arePossible(versions) && fitsRanges) continue;
-    return invalid(`the backup has changes that transaction ${revision} cannot have made`);
+    return invalid(`the backup has changes that are inconsistent with transaction ${revision}`);
   }
   return leases.map(grantObjection).find((problem) => problem !== null) ?? null;
 }
@@ -333,17 +336,19 @@ export function valueObjection(value: Uint8Array | null): { code: Code; detail: 
 /** Why the version that a condition names is refused, or null. */
 function versionObjection(version: Version): { code: Code; detail: string } | null {
   if (Number.isSafeInteger(version) && version >= 0) return null;
-  return invalid(`a version is a whole number from 0 on, not ${version}`);
+  return invalid(`a version must be a whole number of at least 0, not ${version}`);
 }
 
 function ttlObjection(mayExpire: boolean, ttlMs: number): { code: Code; detail: string } | null {
-  if (!mayExpire) return invalid('only a value that is written has a time to live');
-  return ttlMs > 0 && ttlMs <= LIMITS.ttlMs ? null : invalid('a value lives for 1 ms to 10 years');
+  if (!mayExpire) return invalid('only a write of a value can have a time to live');
+  return ttlMs > 0 && ttlMs <= LIMITS.ttlMs
+    ? null
+    : invalid('the time to live must be from 1 ms to 10 years');
 }
 
 function addObjection({ value, condition }: Operation): { code: Code; detail: string } | null {
   if (condition !== ConditionKind.None && condition !== ConditionKind.IfNotNegative) {
-    return invalid('an add has no condition on the version');
+    return invalid('an add cannot have a condition on the version');
   }
   if (fromDecimal(value) !== null) return null;
   return invalid(`an add needs a whole number from ${DECIMAL_RANGE}`);
@@ -365,7 +370,7 @@ function keysObjection(keys: readonly string[]): { code: Code; detail: string } 
 function writesObjection(operation: Operation): { code: Code; detail: string } | null {
   const lock = lockOf(operation);
   if (lock !== null && !(isOrdered(lock.key) && lock.value === null)) {
-    return invalid('a lock is a key of an ordered namespace');
+    return invalid('a lock must be a key of an ordered namespace');
   }
   const writes = changesOf(operation);
   if (writes.length === 0) return invalid('a setr needs at least one key');
@@ -375,12 +380,15 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
   if (operation.client === '') return invalid('a setr needs a client id and a request number');
   const keys = new Set<string>();
   for (const { key, value, condition, ifVersion, ttlMs = 0 } of writes) {
-    if (condition === ConditionKind.IfHeld) return invalid('a setr depends on one lock at most');
-    if (condition === ConditionKind.IfMissing) return invalid('only a set has this condition');
-    if (condition === ConditionKind.IfNotNegative) return invalid('only an add has this condition');
+    if (condition === ConditionKind.IfHeld) return invalid('a setr can depend on at most one lock');
+    if (condition === ConditionKind.IfMissing) return invalid('only a set can have this condition');
+    if (condition === ConditionKind.IfNotNegative)
+      return invalid('only an add can have this condition');
     const isExpire = writes.length === 1 && value !== null && ttlMs !== KEPT_TTL;
     if (condition === ConditionKind.KeepsValue && !isExpire) {
-      return invalid('a write that keeps its value is the only one of its setr, and no delete');
+      return invalid(
+        'a write that keeps its value must be the only write of its setr, and not a delete',
+      );
     }
     if (isOrdered(key)) {
       return invalid(

@@ -33,7 +33,7 @@ export const AUTH: EtcdHandlers<typeof AuthService> = {
     const token = BEARER + password.trim();
     let user = guard.identityOf(unknown(address, ''), [['authorization', token]]);
     if (user.role === Role.User && user.name !== name) {
-      user = unknown(address, 'the token is that of another user', user.name);
+      user = unknown(address, 'the token belongs to another user', user.name);
     }
     const refusal = guard.refusal(Rule.User, user, AuthService.authenticate.path);
     if (refusal !== null) throw ERRORS.wrongPassword;

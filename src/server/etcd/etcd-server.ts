@@ -30,7 +30,7 @@ export const WAITING_CALL_BYTES = 8 * 1024;
 const NO_STREAMS = ownError(
   'RESOURCE_EXHAUSTED',
   'the client has used up its share of memory for streams and waiting calls',
-  'its open ones continue; close some, or put several watchers on one stream',
+  'its open streams and calls continue; close some, or put several watchers on one stream',
 );
 
 /** What the translation needs of its process. */

@@ -50,7 +50,11 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
   /** An alarm lasts as long as its cause, so deactivating it changes nothing. */
   alarm: (call, { action, alarm }) => {
     if (action === AlarmAction.ACTIVATE) {
-      throw ownError('UNIMPLEMENTED', 'alarms follow from the free space', 'they cannot be raised');
+      throw ownError(
+        'UNIMPLEMENTED',
+        'kvs derives alarms from the free space',
+        'they cannot be activated by a client',
+      );
     }
     const isListed = action === AlarmAction.GET && alarm !== AlarmType.CORRUPT;
     return { header: call.header(call.served.revision), alarms: isListed ? alarmsOf(call) : [] };

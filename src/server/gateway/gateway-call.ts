@@ -42,7 +42,7 @@ const RARE_MS = 100;
 const IDS = [0];
 const NO_CAPACITY = refused(
   Code.Overloaded,
-  'earlier calls on this connection did not end in time, or their answers are not read',
+  'earlier calls on this connection did not finish in time, or their answers are not read',
 );
 
 /** The number that the caller has given its write, so an earlier call may have sent it. */
@@ -224,7 +224,7 @@ export class GatewayCall implements StoreConnection {
     if (clock.now() - this.turnMs < RARE_MS) await scheduler.turn(this.call.memory);
     this.turnMs = clock.now();
     const deadlineMs = this.deadlineFor(timeoutMs);
-    for (let late = refused(Code.Unavailable, 'the call did not end in time'); ;) {
+    for (let late = refused(Code.Unavailable, 'the call did not finish in time'); ;) {
       if (sender.isOver()) return refused(Code.NotAllowed, IS_OVER);
       const leftMs = deadlineMs - clock.now();
       if (leftMs <= 0 || this.isOver) return late;

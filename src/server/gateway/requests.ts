@@ -39,7 +39,10 @@ export function keyRangeOf(range: Range | undefined): KeyRange {
   const [prefix = '', start = '', end = '', key = ''] =
     range === undefined ? [] : [range.prefix, range.start, range.end, range.key].map(toBinary);
   if ([prefix, start + end, key].filter((form) => form !== '').length > 1) {
-    throw invalid('a range has a prefix, or a start and an end, or a key', 'name one of these');
+    throw invalid(
+      'a range must have only one of: a prefix, a start and an end, or a key',
+      'name one of these',
+    );
   }
   if (key !== '') return only(key);
   return prefix === '' ? { start, end } : { start: prefix, end: justAfter(prefix) };
@@ -49,16 +52,17 @@ export function keyRangeOf(range: Range | undefined): KeyRange {
 export function conditionsOf(request: { condition: number; ifVersion: number }): Conditions {
   const { condition, ifVersion } = request;
   if (condition === ConditionKind.IfVersion) return { ifVersion };
-  if (condition > ConditionKind.IfVersion) throw invalid('only Exchange takes this condition');
-  if (ifVersion > 0) throw invalid('if_version goes with the condition CONDITION_KIND_IF_VERSION');
+  if (condition > ConditionKind.IfVersion)
+    throw invalid('only the method Exchange accepts this condition');
+  if (ifVersion > 0) throw invalid('if_version requires the condition CONDITION_KIND_IF_VERSION');
   return { ifAbsent: condition === ConditionKind.IfAbsent };
 }
 
 export function keyWriteOf(write: Write): KeyWrite {
   const { key, value, ttlMs } = write;
-  if (ttlMs > LIMITS.ttlMs) throw invalid('a value lives for 1 ms to 10 years');
+  if (ttlMs > LIMITS.ttlMs) throw invalid('the time to live must be from 1 ms to 10 years');
   if (write.delete && ttlMs + value.length > 0) {
-    throw invalid('a write with `delete` has no value and no time to live');
+    throw invalid('a write with `delete` cannot have a value or a time to live');
   }
   const content = { value: write.delete ? null : value, ttlMs: ttlMs || undefined };
   return { key: toBinary(key), ...content, ...conditionsOf(write) };
@@ -75,7 +79,9 @@ export function numberedBy(request: NumberedRequest): IdempotencyKey | undefined
   const { client, clientSequence = 0 } = request;
   if (!client?.length && clientSequence === 0) return undefined;
   if (client?.length !== 16 || clientSequence === 0) {
-    throw invalid('a client id has 16 bytes and goes with a request number from 1 on');
+    throw invalid(
+      'an idempotency key needs a `client` of 16 bytes and a `client_sequence` of at least 1',
+    );
   }
   return { client: toBinary(client), clientSequence };
 }

@@ -83,14 +83,14 @@ const METHODS: {
   },
 
   expire: async (store, { key, ttlMs, persist }) => {
-    if (persist === ttlMs > 0) throw invalid('an expire has either ttl_ms above 0, or persist');
+    if (persist === ttlMs > 0) throw invalid('an expire needs either ttl_ms above 0, or persist');
     return { found: await store.expire(toBinary(key), ttlMs, NO_OPTIONS) };
   },
 
   clear: async (store, { range, all }) => {
     const keys = keyRangeOf(range);
     if (all !== (keys.start + keys.end === '')) {
-      throw invalid('a clear has either a range with a bound, or `all` to delete all keys');
+      throw invalid('a clear needs either a range with a bound, or `all` to delete all keys');
     }
     let deleted = 0;
     try {

@@ -54,7 +54,7 @@ async function stream(connection: GatewayCall, call: WatchCall): Promise<void> {
   const end = new AbortController();
   const { signal } = end;
   for (const event of ['cancelled', 'error']) call.on(event, () => end.abort());
-  if (snapshot && token !== '') throw invalid('a watch begins with a snapshot or after a token');
+  if (snapshot && token !== '') throw invalid('a watch cannot have both a snapshot and a token');
   const space = await connection.views.awaited(namespace, call.sender, connection.timeoutMs);
   const store = connection.storeOf(space);
   if (store.kind === 'causal') {

@@ -117,7 +117,7 @@ function addService(page: MetricsPage, { driver, hasViewLeader }: ServerState): 
   page.gauge('kvs_buckets_led', 'Buckets of which this server is the primary', service?.led ?? 0);
   page.gauge(
     'kvs_buckets_unserved',
-    'Buckets for which this server would refuse requests, by what it sees itself',
+    'Buckets for which this server would refuse requests, judging by its own state',
     Object.entries<number>(service?.unserved ?? {}).map(([reason, count]) => [{ reason }, count]),
   );
 }
@@ -145,7 +145,8 @@ function addLags(page: MetricsPage, driver: Driver | null): void {
   );
   page.gauge(
     'kvs_gossip_lag_seconds',
-    'Least age of the oldest causal write of this server that the replica has not acknowledged',
+    'Lower bound on the age of the oldest causal write of this server that the replica has not ' +
+      'acknowledged',
     Array.from(driver?.machine.causal.lagsMs() ?? [], ([one, ms]) => [peer(one), ms / 1000]),
   );
   page.gauge(
@@ -203,13 +204,13 @@ function addStorage(page: MetricsPage, { storage, driver, ...state }: ServerStat
   const { differences = [] } = driver?.machine.integrity.scrub ?? {};
   page.gauge(
     'kvs_data_damaged',
-    '1 while a record is damaged here, or a replica has other records than this primary',
+    "1 while a record is damaged here, or a replica's records differ from this primary's",
     Number(damaged.length + differences.length > 0),
   );
   page.counter('kvs_damages_total', 'Times that a bucket was found damaged here', state.damages);
   page.counter(
     'kvs_replica_differences_total',
-    'Times that a replica had other records than this primary',
+    "Times that a replica's records differed from this primary's",
     state.differences,
   );
 }

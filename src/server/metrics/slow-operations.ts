@@ -147,7 +147,7 @@ export class SlowOperations {
   /** Returns the step of a request that was not sampled: the one that ended last. */
   private lastStepOf({ operation, forwardedTo }: ServedRequest, source: Ordinal): string {
     if (forwardedTo !== 0) return this.forwarded(forwardedTo);
-    return source !== 0 && isWrite(operation) ? this.replica(source) : 'carrying it out';
+    return source !== 0 && isWrite(operation) ? this.replica(source) : 'executing the operation';
   }
 
   private slowestStepOf(request: ServedRequest, now: number, source: Ordinal): string {

@@ -154,7 +154,7 @@ export class ByteReader {
 
   private take(size: number): number {
     const start = this.at;
-    if (start + size > this.buffer.length) throw new RangeError('the bytes end too early');
+    if (start + size > this.buffer.length) throw new RangeError('the data is truncated');
     this.at = start + size;
     return start;
   }

@@ -122,8 +122,8 @@ export class TableScrub {
     // If this write fails too, the next start finds the table, unless a compaction has replaced it.
     await this.mark.noteDamagedTable().catch(() => undefined);
     return damaged(
-      `The state engine in ${this.directory} has lost a part of ${name}. ` +
-        'With `kvs-server --if-damaged salvage`, the rest of an only copy can be backed up.',
+      `The state engine in ${this.directory} has lost a part of ${name}. With \`kvs-server ` +
+        '--if-damaged salvage`, the rest can be backed up if there is no other copy.',
     );
   }
 }

@@ -86,9 +86,9 @@ export function checkPlatform(platform: NodeJS.Platform): void {
   if (platform !== 'win32') return;
   throw new StorageError(
     'UNSUPPORTED',
-    'A server cannot keep its promises on Windows, where directories cannot be flushed. ' +
-      'Nothing was changed. Run it on Linux or macOS, in WSL 2, or in a container: ' +
-      '`kvs-server --dev --insecure --listen 0.0.0.0` behind `docker run -p 127.0.0.1:7400:7400`.',
+    'A server cannot guarantee durability on Windows, where directories cannot be flushed. ' +
+      'Nothing was changed. Run it on Linux or macOS, in WSL 2, or in a container: `kvs-server ' +
+      '--dev --insecure --listen 0.0.0.0` behind `docker run -p 127.0.0.1:7400:7400`.',
   );
 }
 

@@ -228,7 +228,8 @@ export class Log {
     const reader = this.reader(REPLAY_WINDOW_BYTES);
     for (let position = from; position < this.durableEnd;) {
       const payload = reader.inWindow(position) ?? (await reader.payload(position));
-      if (payload === null) throw new StorageError('FAILED', 'the log was cut while it was read');
+      if (payload === null)
+        throw new StorageError('FAILED', 'the log was truncated while it was read');
       const wait = visitor(position, readRecord(payload));
       position += FRAME_HEADER_BYTES + payload.length;
       if (wait !== undefined) await wait;
@@ -237,7 +238,8 @@ export class Log {
 
   async recordAt(position: number): Promise<LogRecord> {
     const payload = await this.reader(4096).payload(position);
-    if (payload === null) throw new StorageError('FAILED', 'the log was cut while it was read');
+    if (payload === null)
+      throw new StorageError('FAILED', 'the log was truncated while it was read');
     return readRecord(payload);
   }
 

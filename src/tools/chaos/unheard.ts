@@ -56,7 +56,7 @@ export function cutPeers(islands: Islands, times: number): Scenario {
 
 async function isReported(cluster: LocalCluster): Promise<void> {
   await cluster.waitForStatus('the status to report the cut', NOTICED_MS, ({ warnings }) =>
-    warnings.some((warning) => warning.includes('do not hear each other')),
+    warnings.some((warning) => warning.includes('cannot reach each other')),
   );
 }
 

@@ -157,7 +157,7 @@ export abstract class Channel {
 }
 
 function unanswered(): CallError {
-  const error = new CallError(STATUS.INTERNAL, 'the call has ended without an answer');
+  const error = new CallError(STATUS.INTERNAL, 'the call was closed without an answer');
   error.isSent = true;
   return error;
 }

@@ -144,7 +144,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
    */
   write(message: unknown, written?: OnWritten, headroom = 0): boolean {
     if (!this.mayContinue()) {
-      written?.(new Error('the call is over'));
+      written?.(new Error('the call has already finished'));
       return false;
     }
     return this.send(
@@ -156,7 +156,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   /** Sends messages with one write to the socket. Any of them may be a `PartedMessage`. */
   writeAll(messages: readonly unknown[], written?: OnWritten): void {
     const { responseSerialize: encode } = this.method.definition;
-    if (!this.mayContinue()) written?.(new Error('the call is over'));
+    if (!this.mayContinue()) written?.(new Error('the call has already finished'));
     else if (messages.length === 0) written?.();
     else if (!messages.some((message) => message instanceof PartedMessage)) {
       this.send(frameForAll(messages.map((message) => encode(message))), written);
@@ -175,7 +175,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
       return;
     }
     const beforeWrite = (): void => {
-      if (!this.mayContinue()) throw new Error('the call is over');
+      if (!this.mayContinue()) throw new Error('the call has already finished');
       this.begin();
     };
     const queued: Queued[] = [];
@@ -200,7 +200,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   private dequeue(queued: Queued): void {
     const { message, written } = queued;
     this.memory.add(-queuedBytes(queued));
-    if (this.isOver) written?.(new Error('the call is over'));
+    if (this.isOver) written?.(new Error('the call has already finished'));
     else if (message === null) this.end();
     else if (message instanceof PartedMessage) this.sendParted(message, written);
     else this.send(message, written);
@@ -215,7 +215,10 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     if (written !== undefined) return this.stream.write(frame, written);
     this.unsentBytes += frame.length;
     if (this.unsentBytes > STREAM_LIMITS.waitingBytes) {
-      this.fail({ code: status.RESOURCE_EXHAUSTED, details: 'the messages are not read' });
+      this.fail({
+        code: status.RESOURCE_EXHAUSTED,
+        details: 'the client does not read the messages of this stream',
+      });
       return false;
     }
     return this.stream.write(frame, () => (this.unsentBytes -= frame.length));
@@ -298,7 +301,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     if (this.reader.isInside) this.signs?.onPart();
     if (!last || this.isOver) return;
     if (this.reader.isInside) {
-      this.fail({ code: status.INTERNAL, details: 'the last message is not whole' });
+      this.fail({ code: status.INTERNAL, details: 'the last message is truncated' });
       return;
     }
     this.isRead = true;

@@ -174,7 +174,9 @@ export class UnaryCall implements StreamOwner {
     const leftMs = Math.min(LONGEST_MS, Number(this.deadline) - Date.now());
     if (waitMs >= leftMs) {
       // It takes nothing from the quota, as otherwise late calls could use up all of it.
-      const details = 'the client has used up its share of this server until the deadline';
+      const details =
+        'the client has reached its rate limit on this server, and cannot be served before ' +
+        'the deadline';
       this.wait(leftMs, () => this.refuse(serviceError(Code.Overloaded, details)));
       return;
     }

@@ -105,7 +105,7 @@ export class ClientConnection extends Http2Connection {
     if (owner !== undefined && payload.readUInt32BE() === Reason.Refused) owner.onRefused?.();
     super.frame(type, flags, id, payload);
     // `Stream.lose` does not notify an owner that has ended its side and waits for the window.
-    owner?.onGone('the peer gave the stream up');
+    owner?.onGone('the peer reset the stream');
   }
 
   protected override onBegun(): void {

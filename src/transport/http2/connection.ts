@@ -44,7 +44,10 @@ const ENDED = 64;
 /** Sets the size of the header table to 0 (RFC 7541, §6.3), because our blocks do not use it. */
 const NO_TABLE = Buffer.of(0x20);
 const EMPTY = Buffer.alloc(0);
-const UNREAD = new ConnectionError(Reason.Calm, 'too much of what this server sends is not read');
+const UNREAD = new ConnectionError(
+  Reason.Calm,
+  'the peer does not read the data that this server sends',
+);
 
 /**
  * One end of an HTTP/2 connection (RFC 9113): frames, settings, flow control and streams. Small
@@ -182,7 +185,7 @@ export abstract class Http2Connection implements FrameSink {
       if (error instanceof ConnectionError) this.fail(error);
       else {
         this.socket.destroy(error instanceof Error ? error : new Error(String(error)));
-        this.close('the connection was closed by a fault');
+        this.close('the connection was closed after an internal error');
       }
     }
   }
@@ -424,7 +427,7 @@ export abstract class Http2Connection implements FrameSink {
       if (stream === undefined) this.checkBegun(id);
       else {
         stream.isRead = true;
-        stream.lose('the peer gave the stream up');
+        stream.lose('the peer reset the stream');
       }
     } else if (type === FrameType.PushPromise) {
       throw new ConnectionError(Reason.Protocol, 'PUSH_PROMISE, which is not allowed here');
@@ -491,7 +494,7 @@ export abstract class Http2Connection implements FrameSink {
   /** Handles an error that affects this stream only (§5.4.2). */
   protected resetStream(stream: Stream, reason: number): void {
     this.writeFrame(resetFrame(stream.id, reason));
-    stream.lose('the peer broke the rules of the protocol');
+    stream.lose('the peer violated the HTTP/2 protocol');
   }
 
   /** Handles a frame of a stream that the peer has already ended or reset. */
@@ -503,7 +506,7 @@ export abstract class Http2Connection implements FrameSink {
   /** Only HEADERS and PRIORITY may name a stream that was not begun (§5.1, "idle"). */
   private checkBegun(id: number): void {
     if (id % 2 === 1 && id <= this.lastId) return;
-    throw new ConnectionError(Reason.Protocol, `a frame of stream ${id}, which was not begun`);
+    throw new ConnectionError(Reason.Protocol, `a frame of stream ${id}, which was not opened`);
   }
 
   /** DATA of a closed stream is dropped, unless the peer had ended the stream before. */

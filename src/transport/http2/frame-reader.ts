@@ -120,7 +120,7 @@ export class FrameReader {
     if (size > most) fail(Reason.FrameSize, `a frame of ${size} bytes`);
     const continues = type === FrameType.Continuation;
     if (continues ? stream !== this.openBlock || stream === 0 : this.openBlock !== 0) {
-      fail(Reason.Protocol, 'CONTINUATION frames follow their field block, and nothing else does');
+      fail(Reason.Protocol, 'a CONTINUATION frame is missing or unexpected');
     }
     checkHead(type, flags, stream, size);
     if (type === FrameType.Data) {
@@ -220,29 +220,30 @@ function checkHead(type: number, flags: number, stream: number, size: number): v
   switch (type) {
     case FrameType.Data:
     case FrameType.Headers:
-      if (stream === 0) fail(Reason.Protocol, 'DATA or HEADERS of no stream');
-      if ((flags & Flag.Padded) !== 0 && size === 0) fail(Reason.FrameSize, 'no room for padding');
+      if (stream === 0) fail(Reason.Protocol, 'DATA or HEADERS on stream 0');
+      if ((flags & Flag.Padded) !== 0 && size === 0)
+        fail(Reason.FrameSize, 'a padded frame is too short');
       return;
     case FrameType.Priority:
     case FrameType.PushPromise:
-      if (stream === 0) fail(Reason.Protocol, 'a frame of no stream that needs one');
+      if (stream === 0) fail(Reason.Protocol, 'a frame on stream 0 that needs a stream');
       return;
     case FrameType.ResetStream:
-      if (stream === 0) fail(Reason.Protocol, 'RST_STREAM of no stream');
+      if (stream === 0) fail(Reason.Protocol, 'RST_STREAM on stream 0');
       if (size !== 4) fail(Reason.FrameSize, `RST_STREAM of ${size} bytes`);
       return;
     case FrameType.Settings:
-      if (stream !== 0) fail(Reason.Protocol, 'SETTINGS of a stream');
+      if (stream !== 0) fail(Reason.Protocol, 'SETTINGS on a stream other than 0');
       if (size % 6 !== 0 || ((flags & Flag.Ack) !== 0 && size !== 0)) {
         fail(Reason.FrameSize, `SETTINGS of ${size} bytes`);
       }
       return;
     case FrameType.Ping:
-      if (stream !== 0) fail(Reason.Protocol, 'PING of a stream');
+      if (stream !== 0) fail(Reason.Protocol, 'PING on a stream other than 0');
       if (size !== 8) fail(Reason.FrameSize, `PING of ${size} bytes`);
       return;
     case FrameType.GoAway:
-      if (stream !== 0) fail(Reason.Protocol, 'GOAWAY of a stream');
+      if (stream !== 0) fail(Reason.Protocol, 'GOAWAY on a stream other than 0');
       if (size < 8) fail(Reason.FrameSize, `GOAWAY of ${size} bytes`);
       return;
     case FrameType.WindowUpdate:

@@ -148,14 +148,14 @@ export class HpackDecoder {
     const isHuffman = (this.block[this.at] ?? 0) >= 0x80;
     const start = this.number(7) + this.at;
     const { block, at } = this;
-    if (start > block.length) throw new HpackError('a field is cut');
+    if (start > block.length) throw new HpackError('a header field is truncated');
     this.at = start;
     return isHuffman ? unpack(block.subarray(at, start)) : block.toString('latin1', at, start);
   }
 
   private byte(): number {
     const byte = this.block[this.at++];
-    if (byte === undefined) throw new HpackError('a field is cut');
+    if (byte === undefined) throw new HpackError('a header field is truncated');
     return byte;
   }
 }

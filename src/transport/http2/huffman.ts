@@ -53,9 +53,10 @@ export function unpack(bytes: Buffer): string {
         out[size++] = CHARACTERS[at]!;
         code = 0;
         bits = 0;
-      } else if (bits === LONGEST_CODE) throw new HpackError('a code of no character');
+      } else if (bits === LONGEST_CODE) throw new HpackError('an invalid Huffman code');
     }
   }
-  if (bits > 7 || code !== 2 ** bits - 1) throw new HpackError('a text with a wrong end');
+  if (bits > 7 || code !== 2 ** bits - 1)
+    throw new HpackError('a Huffman string with invalid padding');
   return out.toString('latin1', 0, size);
 }

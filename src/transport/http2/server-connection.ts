@@ -152,7 +152,7 @@ export class ServerConnection extends Http2Connection {
     const stream = this.streams.get(id);
     if (stream !== undefined) this.onTrailers(stream, fields, last);
     else if (id % 2 === 0) {
-      throw new ConnectionError(Reason.Protocol, 'clients begin streams with odd numbers');
+      throw new ConnectionError(Reason.Protocol, 'a client must use odd stream ids');
     } else if (id > this.lastId) this.begin(id, fields, last);
     else if (!this.wasLeft(id)) {
       this.checkEnded(id);

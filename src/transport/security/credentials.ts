@@ -70,7 +70,7 @@ export function credentialsOf(identity: ClientIdentity): Credentials {
 function badToken(): KvsError {
   return KvsError.ofProcess(
     'INVALID',
-    'the token has a character that no token has',
+    'the token contains an invalid character',
     'copy it as a whole from where `kvs-client token create` wrote it',
   );
 }

@@ -118,7 +118,7 @@ export function identityOfPeer(socket: TLSSocket, isAccepted: (chain: Chain) => 
   if (unit !== 'node') {
     return isUserName(name)
       ? { ...userCalled(name, address, isOver), endsMs: endOf([certificate]) }
-      : unknown(address, 'the certificate has no name of a user');
+      : unknown(address, 'the name in the certificate is not a valid user name');
   }
   return { role: Role.Server, name, address, problem: '', isOver };
 }

@@ -121,7 +121,7 @@ export class ExchangeServer {
     if (this.isEnding) this.endWhenAnswered();
     const isTooMuch = this.framesBytes > 0 && !this.call.memory.hasCapacity(0, true);
     if (isTooMuch || this.unread > STREAM_LIMITS.waitingBytes) {
-      this.cut(status.RESOURCE_EXHAUSTED, 'the answers on this stream are not read');
+      this.cut(status.RESOURCE_EXHAUSTED, 'the client does not read the answers on this stream');
     }
   }
 
@@ -140,7 +140,8 @@ export class ExchangeServer {
         },
         (why, id) => {
           refusals += 1;
-          if (refusals > MOST_REFUSED) throw new WireError(`${why.message}, as many others`);
+          if (refusals > MOST_REFUSED)
+            throw new WireError(`${why.message}; too many requests on this stream were invalid`);
           this.refuse(refused(why.code, why.message), id);
         },
       );

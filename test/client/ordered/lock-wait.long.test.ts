@@ -102,7 +102,9 @@ test.each([
 test('a time to live that is too short for any wait is reported', async () => {
   const queue = new FakeQueue();
   queue.on('grant', () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5));
-  await expect(queue.namespace().lock('a', { ttlMs: 1 })).rejects.toThrow('the lease ended');
+  await expect(queue.namespace().lock('a', { ttlMs: 1 })).rejects.toThrow(
+    'the lease expired or was revoked while',
+  );
 });
 
 test('a holder whose watch is refused learns of its loss by reading', async () => {

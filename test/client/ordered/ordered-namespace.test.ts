@@ -144,8 +144,8 @@ test('progress has a token, and the server is asked for it at the stated interva
 test.each([
   ['other:0:5', 'another cluster'],
   ['test:1:5', 'another namespace'],
-  [CONFIG_SCOPE, 'these keys'],
-  ['', 'not one of a watch'],
+  [CONFIG_SCOPE, 'other keys'],
+  ['', 'not a watch token'],
 ])('the token "%s" is refused', async (from, why) => {
   await expect(answering().space.watch({}, { from })).rejects.toThrow(why);
 });

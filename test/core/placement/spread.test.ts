@@ -284,7 +284,7 @@ describe('status', () => {
   });
 
   test.each<[string, RegExp[]]>([
-    ['a1', [/machine "a1" stops reads and writes, because it has the only view leader/]],
+    ['a1', [/machine "a1" stops reads and writes, because it runs the only view leader/]],
     ['a1 a1', [/machine "a1" .* all live view leaders and server 1/]],
     ['a2', [/^the loss of zone "a" stops reads and writes/]],
     ['a1 b1', []],

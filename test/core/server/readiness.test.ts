@@ -66,11 +66,15 @@ describe('a server is ready', () => {
     cluster.lost = ({ from, to }) => from === 3 || to === 3;
     cluster.pass(5000);
     expect(limits(cluster)).toEqual([
-      '1 of the 1 buckets that this server leads are closed: server 3 does not answer',
+      '1 of the 1 buckets that this server leads are unavailable: server 3 does not answer',
     ]);
     expect(excluded(cluster)).toEqual(['', '', '']);
     const silence = ALL.map((server) => silenceOf(cluster.node(server).machine, cluster.now));
-    expect(silence).toEqual(['', '', 'this server hears neither the view leader nor server 1']);
+    expect(silence).toEqual([
+      '',
+      '',
+      'this server receives messages from neither the view leader nor server 1',
+    ]);
   });
 
   test('and reports nothing as closed while its replicas answer too late for a lease', () => {
@@ -148,7 +152,7 @@ describe('a server is not ready', () => {
     expect(excluded(cluster)).toEqual([
       '',
       '',
-      expect.stringMatching(/the view leader has this server as down: .* at host:3/),
+      expect.stringMatching(/the view leader considers this server down: .* at host:3/),
     ]);
   });
 

@@ -61,14 +61,14 @@ test('a secondary that has started is not ready until it hears the other one', (
     ({ from, to, message }) => from === 2 && to === 4 && message.type === 'beacon',
   );
   const obstacle = (): string => new StartGate().obstacle(cluster.node(4).machine);
-  expect(obstacle()).toBe('it started, and servers 2 and 4 do not hear each other');
+  expect(obstacle()).toBe('it started, and servers 2 and 4 cannot reach each other');
   cluster.lost = () => false;
   cluster.pass(600);
   expect(obstacle()).toBe('');
 });
 
 test.each([
-  ['is not ready', [2], true, 'servers 2 and 4 do not hear each other, and need their primary'],
+  ['is not ready', [2], true, 'servers 2 and 4 cannot reach each other, and need their primary'],
   ['stays ready without a view leader', [2], false, ''],
   ['stays ready if its primary is silent, too', [1, 2], true, ''],
 ])('a running secondary that does not hear the other one %s', (_, cut, hasLeader, why) => {

@@ -17,7 +17,7 @@ test.each([
   [3, {}, '1 to 2 replicas each (2 wanted)', 16, /shard 1 has one server/],
   [2, { minInSync: 1 }, '1 replica each (2 wanted)', 32, /each have one server/],
   [2, { replicaCount: 1, minInSync: 1 }, '1 replica each', 0, /^$/],
-  [4, {}, '2 replicas each', 0, /death of one stops the writes of its shard for 30 s/],
+  [4, {}, '2 replicas each', 0, /failure of one stops the writes of its shard for 30 s/],
   [4, { minInSync: 1 }, '2 replicas each', 0, /^$/],
   [6, {}, '3 replicas each', 0, /^$/],
 ])('two shards on %i servers with %j have %s', (servers, more, copies, short, warning) => {
@@ -29,9 +29,9 @@ test.each([
 
 test.each([
   [3, {}, undefined],
-  [2, {}, 'the death of one server can stop the writes of 32 buckets for 30 s or more'],
+  [2, {}, 'the failure of one server can stop the writes of 32 buckets for 30 s or more'],
   [2, { minInSync: 1 }, undefined],
-  [2, { ...TWO }, 'the death of one server can make 16 buckets unavailable'],
+  [2, { ...TWO }, 'the failure of one server can make 16 buckets unavailable'],
 ])('the status of %i servers with %j says what a death would stop', (servers, more, risk) => {
   expect(statusOf(founded(servers, more)).risk).toBe(risk);
 });
@@ -43,7 +43,7 @@ test('servers that died one by one are all counted, and not as one event', () =>
     for (const other of harness.alive.keys()) harness.unheard.set(other, [1, 2].slice(0, server));
     harness.pass(8000);
   }
-  expect(statusOf(harness).brake).toMatch(/^3 of 3 servers vanished: /);
+  expect(statusOf(harness).brake).toMatch(/^3 of 3 servers stopped sending heartbeats: /);
 });
 
 test.each([
@@ -58,7 +58,9 @@ test.each([
     harness.leader.step(2, Heartbeat.of(beat), harness.now, harness);
     harness.pass(1000);
   }
-  expect(statusOf(harness).warnings.join('\n')).toContain(`the view leader both: ${advice}`);
+  expect(statusOf(harness).warnings.join('\n')).toContain(
+    `although both reach the view leader: ${advice}`,
+  );
 });
 
 test.each([

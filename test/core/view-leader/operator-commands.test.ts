@@ -69,20 +69,23 @@ describe('a server that was given up', () => {
     return harness;
   };
 
-  test.each([true, false])('is not let in again, and not heard; loss accepted: %s', (accepts) => {
-    const harness = withoutFourth(accepts);
-    expect(harness.operator.drain('id 4', true)).toMatchObject({ code: GIVEN_UP });
-    const { rows } = harness.view;
-    expect(harness.view.members.get(4)?.givenUp).toBeGreaterThan(0);
-    const answer = harness.register(4, { incarnation: 2 });
-    expect(answer).toMatchObject({ ok: false, code: GIVEN_UP });
-    expect(answer.ok ? '' : answer.message).toMatch(/data is kept.*another data directory/);
-    harness.beat(4, 1);
-    expect(harness.sent.at(-1)).toMatchObject({ to: 4, message: { code: 'REGISTER_AGAIN' } });
-    harness.pass(1000);
-    expect(harness.state(4)).toBe(MemberState.Replaced);
-    expect(harness.view.rows).toEqual(rows);
-  });
+  test.each([true, false])(
+    'a removed server cannot rejoin, and is ignored; loss accepted: %s',
+    (accepts) => {
+      const harness = withoutFourth(accepts);
+      expect(harness.operator.drain('id 4', true)).toMatchObject({ code: GIVEN_UP });
+      const { rows } = harness.view;
+      expect(harness.view.members.get(4)?.givenUp).toBeGreaterThan(0);
+      const answer = harness.register(4, { incarnation: 2 });
+      expect(answer).toMatchObject({ ok: false, code: GIVEN_UP });
+      expect(answer.ok ? '' : answer.message).toMatch(/data is kept.*a new data directory/);
+      harness.beat(4, 1);
+      expect(harness.sent.at(-1)).toMatchObject({ to: 4, message: { code: 'REGISTER_AGAIN' } });
+      harness.pass(1000);
+      expect(harness.state(4)).toBe(MemberState.Replaced);
+      expect(harness.view.rows).toEqual(rows);
+    },
+  );
 
   test('stays so when it is removed again, and over a restart of the view leader', () => {
     const harness = withoutFourth(true);

@@ -170,7 +170,9 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     harness.pass(50);
     const refused = harness.operator.remove('id 1', true);
     expect(refused).toMatchObject({ ok: false, code: 'SERVER_IS_UP' });
-    expect(refused.ok ? '' : refused.message).toMatch(/server 3 hears it.*process has ended/);
+    expect(refused.ok ? '' : refused.message).toMatch(
+      /server 3 still receives its messages.*process has exited/,
+    );
   });
 
   test('continues from all copies that are equal', () => {
@@ -254,7 +256,9 @@ describe('servers that vanish together', () => {
     const harness = founded(5);
     for (const server of [1, 2, 3]) harness.alive.delete(server);
     harness.pass(2000);
-    expect(harness.leader.status(harness.now).brake).toMatch(/3 of 5 servers vanished/);
+    expect(harness.leader.status(harness.now).brake).toMatch(
+      /3 of 5 servers stopped sending heartbeats/,
+    );
     harness.unheard.set(4, [1, 2, 3]);
     harness.pass(100);
     expect(harness.leader.status(harness.now).brake).toBe('');
@@ -288,7 +292,9 @@ describe('servers that vanish together', () => {
     for (const server of [2, 3]) harness.alive.delete(server);
     harness.pass(10_000);
     const { warnings } = harness.leader.status(harness.now);
-    expect(warnings.join()).toMatch(/`kvs-client server remove 2`.*servers vanished/);
+    expect(warnings.join()).toMatch(
+      /`kvs-client server remove 2`.*servers stopped sending heartbeats/,
+    );
     expect(harness.state(2)).toBe(MemberState.Up);
     expect(harness.operator.remove('id 2', false)).toMatchObject({ ok: true, lost: 0 });
     harness.pass(100);

@@ -61,8 +61,8 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(5000);
       return harness;
     },
-    /2 of 3 servers vanished, and no other server misses them/,
-    /nothing is changed until they are back/,
+    /2 of 3 servers stopped sending heartbeats, but no other server reports them as unreachable/,
+    /the view stays unchanged until they are back/,
   ],
   'no server is left': [
     () => {
@@ -93,7 +93,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(10_000);
       return harness;
     },
-    /servers 1 and 2 do not hear each other, the view leader both/,
+    /servers 1 and 2 cannot reach each other, although both reach the view leader/,
     /check the network between host:1 and host:2/,
   ],
   'a disk is full': [

@@ -183,7 +183,9 @@ describe('failure', () => {
     for (const server of [1, 2, 3]) harness.alive.delete(server);
     harness.pass(40_000);
     expect(harness.view).toBe(before);
-    expect(harness.leader.status(harness.now).brake).toMatch(/3 of 5 servers vanished/);
+    expect(harness.leader.status(harness.now).brake).toMatch(
+      /3 of 5 servers stopped sending heartbeats/,
+    );
   });
 
   test('a flapping server makes two epochs a turn and moves nothing (V6)', () => {

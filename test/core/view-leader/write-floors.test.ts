@@ -111,7 +111,7 @@ test('two that do not hear each other: one of them takes writes in the end', () 
   harness.unheard.set(2, [1]);
   harness.pass(20_000);
   expect(writable(harness)).toBe(0);
-  expect(warningsOf(harness)).toMatch(/servers 1 and 2 do not hear each other/);
+  expect(warningsOf(harness)).toMatch(/servers 1 and 2 cannot reach each other/);
   harness.pass(13_000);
   expect(writable(harness)).toBe(32);
   expect(harness.view.rows.every(({ replicas }) => replicas.length === 1)).toBe(true);

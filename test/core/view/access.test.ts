@@ -238,6 +238,6 @@ test('a refusal names the client, what is missing, and keys only if they are pri
   );
   expect(said(operation(Count, ''))).toBe('ann may not read all keys');
   expect(said(operation(Snapshot, ''))).toBe(
-    'only an administrator may use snapshots, and ann is none',
+    'only an administrator may use snapshots, and ann is not one',
   );
 });

@@ -107,6 +107,6 @@ describe('a causal namespace', () => {
     expect(text((await goesOn.get('anna'))?.value)).toBe('plums');
     await patient.close();
     // It is not heard any more, and keeps what it has.
-    await isRefused(lonely, /SERVER_IS_GIVEN_UP.*another data directory/);
+    await isRefused(lonely, /SERVER_IS_GIVEN_UP.*a new data directory/);
   });
 });

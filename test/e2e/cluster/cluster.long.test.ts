@@ -224,7 +224,7 @@ describe('server remove', () => {
     const load = new Writers(client, 200, VALUE_BYTES);
     await load.fill();
     // The one that was given up keeps what it has, and is not let in again.
-    await isRefused(first, /SERVER_IS_GIVEN_UP.*another data directory/);
+    await isRefused(first, /SERVER_IS_GIVEN_UP.*a new data directory/);
     expect(await load.verify()).toEqual([]);
   });
 });

@@ -190,7 +190,7 @@ describeEtcd('import-etcd', () => {
     await fill(etcd, 'key ', 3000);
     expect(await (await begun(one.address, await clientOf(cluster)))(2)).toBe(false);
     const foreign = await cluster.client(['import-etcd', other.address]);
-    expect(foreign).toMatchObject({ code: 1, stderr: expect.stringContaining('other data') });
+    expect(foreign).toMatchObject({ code: 1, stderr: expect.stringContaining('another import') });
     const away = await cluster.client(['import-etcd', `127.0.0.1:${await freePort()}`]);
     expect(away).toMatchObject({ code: 5, stderr: expect.stringContaining('ETCD_UNAVAILABLE') });
     const hashed = await cluster.client(['import-etcd', one.address, '-n', 'default']);

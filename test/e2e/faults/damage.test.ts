@@ -226,7 +226,7 @@ test('damaged and lost rows are fetched from another replica; other differences 
   const status = await cluster.waitForStatus('the alarm', 60_000, ({ warnings }) =>
     warnings.some((warning) => where.test(warning)),
   );
-  expect(status.warnings.join()).toMatch(/hold other records at log entry \d+/);
+  expect(status.warnings.join()).toMatch(/hold different records at log entry \d+/);
   await cluster.settled(3);
   // Nobody was ever told anything wrong, the two rows least of all.
   const records = await client.getr(keys.filter((key) => key !== forged).slice(0, 200));

@@ -67,7 +67,7 @@ test('a server whose port refuses connections keeps no bucket to itself (D1, V5)
   await readAll(client, 'during');
   const id = deaf.ports?.id ?? '';
   await isWarned(cluster, new RegExp(`server 4 .*cannot be reached at ${relay.address}`));
-  await says(deaf, /^503 not ready: the view leader has this server as down/);
+  await says(deaf, /^503 not ready: the view leader considers this server down/);
   const { stdout } = await cluster.client(['members', '-o', 'wide']);
   expect(stdout.toString()).toMatch(new RegExp(`${id} .*unreachable`));
   await waitFor('the server to say so', 30_000, () =>

@@ -212,7 +212,8 @@ test('a cluster that loses its view leader: any server stands in for it', async 
 
   // Nothing takes over from a server that ends now, whether it was the primary or a secondary.
   await three?.kill();
-  const gone = /(?:buckets .* are closed:|neither the view leader nor) server \d \(127\.0\.0\.1:/;
+  const gone =
+    /(?:buckets .* are unavailable:|neither the view leader nor) server \d \(127\.0\.0\.1:/;
   await waitFor('a server to name the one that is gone', 30_000, async () => {
     const told = await Promise.all([one, two].map((server) => readyz(server?.ports?.http)));
     return (

@@ -60,7 +60,9 @@ describeWith('etcd')('the view of a cluster under load', () => {
       const { version } = (await store.read(inTime()))!;
       return (await store.write(version, old.bytes, inTime())) !== null;
     });
-    await waitFor('the mark', WAIT_MS, () => first.logTail().includes('has gone back in time'));
+    await waitFor('the mark', WAIT_MS, () =>
+      first.logTail().includes('has reverted to an older state'),
+    );
     await first.stop();
     await start(first, ...shared, '--recover');
     await create('recovered');

@@ -220,7 +220,7 @@ export const FRAME_RULES: readonly Rule[] = [
   ),
   rule(
     '6.5',
-    'SETTINGS of a stream',
+    'SETTINGS on a stream other than 0',
     [frame(FrameType.Settings, 0, 1, NOTHING)],
     onConnection(Protocol),
   ),
@@ -271,7 +271,7 @@ export const FRAME_RULES: readonly Rule[] = [
   ),
   rule(
     '6.7',
-    'PING of a stream',
+    'PING on a stream other than 0',
     [frame(FrameType.Ping, 0, 1, Buffer.alloc(8))],
     onConnection(Protocol),
   ),
@@ -283,7 +283,7 @@ export const FRAME_RULES: readonly Rule[] = [
   ),
   rule(
     '6.8',
-    'GOAWAY of a stream',
+    'GOAWAY on a stream other than 0',
     [frame(FrameType.GoAway, 0, 1, Buffer.alloc(8))],
     onConnection(Protocol),
   ),

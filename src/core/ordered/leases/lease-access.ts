@@ -30,7 +30,7 @@ export function attachObjection(
   row: LeaseRow | null,
 ): string | null {
   if (row === null || row.owner === user || mayChange(users, user, prefix)) return null;
-  return `${user} may not give keys lease ${lease}, which another user was granted`;
+  return `${user} may not attach keys to lease ${lease}, which was granted to another user`;
 }
 
 /**
@@ -74,7 +74,8 @@ export class LeaseAccess {
     if (unread.size > 0) this.read(operation, space, [...unread], { request, users, byLease });
     else if (allowed.length > 0) return allowed;
     else {
-      const why = 'it holds keys that this user may not write, or none and is of another user';
+      const why =
+        'it holds keys that this user may not write, or it has no keys and belongs to another user';
       const detail = `${identity} may not use lease ${leases[0]}: ${why}`;
       host.requests.refuse(request, this.log.id, Code.NotAllowed, detail);
     }

@@ -152,7 +152,7 @@ export class LeaseTables {
     if (deadline !== undefined && deadline.endMs <= this.host.wallMs)
       this.beginEnd(table, deadline);
     table.timers.hasten(lease);
-    this.park(request, operation, space, `lease ${lease} is being ended`);
+    this.park(request, operation, space, `lease ${lease} is expiring or being revoked`);
   }
 
   /** Parks a request until the next commit in the namespace, or a tick with overdue leases. */
