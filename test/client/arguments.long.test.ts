@@ -327,7 +327,7 @@ describe('a write without the condition that its caller meant is refused', () =>
     await expect(config.transact({ if: [{ key: 'k' }], do: writes })).rejects.toThrow(
       /^transaction\.if\[0\] compares nothing; /,
     );
-    await expect(config.count({ prefix: 'a', end: 'b' })).rejects.toThrow(/beside end; /);
+    await expect(config.count({ prefix: 'a', end: 'b' })).rejects.toThrow(/together with end; /);
   });
 
   test('what an undefined field of an ordered namespace would do to all keys, or to a lock', async () => {

@@ -73,8 +73,7 @@ function contextOf(token: string, { clusterId, namespaces }: View): Context {
   parts.origin.assertCluster(clusterId, 'the token of the session', HINT);
   const space = namespaceNumbered({ namespaces }, parts.origin.namespace);
   if (space?.deleted === true) {
-    const why =
-      `the token of the session belongs to ${namespaceText(space.name)}, ` + 'which was deleted';
+    const why = `the session token belongs to ${namespaceText(space.name)}, which was deleted`;
     throw KvsError.ofCode(Code.WrongNamespace, why, HINT);
   }
   const bytes = Buffer.from(parts.position, 'base64');

@@ -470,7 +470,6 @@ export function afterUncertainty(operation: Operation, result: Result): Result {
   // A lease ends with its namespace, whatever the earlier attempt did.
   const isGone = code === Code.WrongNamespace || code === Code.WrongCluster;
   if (isGone && operation.ordered?.type === 'revoke') return result;
-  const detail =
-    'an earlier attempt may have taken effect; the last one failed with: ' + `${result.detail}`;
+  const detail = `an earlier attempt may have taken effect; last error: ${result.detail}`;
   return refused(Code.OutcomeUnknown, detail, { epoch, bucket, server });
 }
