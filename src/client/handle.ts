@@ -60,7 +60,10 @@ import { OpenWatch } from './watch/open-watch.js';
 type Method = keyof OrderedNamespace | keyof CausalNamespace | keyof CausalSession;
 
 const OF_CAUSAL: ReadonlySet<Method> = new Set(['get', 'set', 'delete', 'scan', 'count', 'ttl']);
-/** Later calls wait this long for the function of an update, ms, because it may await them. */
+/**
+ * Later calls on the key wait at most this long, ms, for the callback of an `update`. The callback
+ * may itself await those calls, which would deadlock.
+ */
 const CHANGE_MS = 250;
 const ONLY_ORDERED = ['at', 'after', 'lease'] as const;
 
@@ -406,12 +409,15 @@ export class Handle implements Record<Method, unknown> {
     }
   }
 
-  /** Returns a handle of the same namespace. */
+  /** Returns a handle of the same namespace with another format. */
   #derived(format: HandleFormat): Handle {
     return new Handle(this.#binding, format);
   }
 
-  /** Runs a call with the store. Refuses methods and options that its kind lacks. */
+  /**
+   * Runs `work` with the namespace's store. Refuses methods and options that this kind of namespace
+   * does not support.
+   */
   #call<Options extends CallOptions, T>(
     method: Method,
     key: Key | null,
@@ -430,7 +436,7 @@ export class Handle implements Record<Method, unknown> {
           throw KvsError.ofCode(Code.Invalid, `${why}, which \`${method}\` needs`, hint);
         }
         checkOptions(store, options);
-        // Some calls need no request, such as those with an empty list.
+        // Checked here, because some calls send no request, such as those with an empty list.
         assertNotAborted(options.signal);
         return work(store, left);
       }),
@@ -447,7 +453,7 @@ export class Handle implements Record<Method, unknown> {
     );
   }
 
-  /** Returns the store if a read or write of one key can go there without `call`. */
+  /** Returns the store if a call on one key can take the fast path, which skips `#call`. */
   #direct(options: KeyOptions): Store | null {
     const store = this.#connection.isDirect ? this.#binding.known() : null;
     if (store === null || options === NONE) return store;
@@ -501,20 +507,20 @@ export class Handle implements Record<Method, unknown> {
   }
 }
 
-/** Checks the options, which are the last of at most `most` arguments. */
+/** Checks the number of arguments (at most `most`), and the options, which are the last one. */
 function checkLast(given: number, most: number, options: unknown, kind: ArgumentCheck): void {
   checkCount(given, most);
   if (options !== NONE) check('options', options, kind);
 }
 
-/** Refuses the options of ordered namespaces in others. */
+/** Throws if an option of ordered namespaces is used in another kind of namespace. */
 function checkOptions(store: Store, options: object): void {
   if (options === NONE || store.kind === 'ordered') return;
   const given: Partial<Record<(typeof ONLY_ORDERED)[number], unknown>> = options;
   for (const name of ONLY_ORDERED) if (given[name] !== undefined) ordered(store, `options.${name}`);
 }
 
-/** Returns the store if it is ordered. `what`: the method or option that needs that. */
+/** Returns the store if it is ordered, or throws. `what` names the method or option used. */
 function ordered(store: Store, what: string): OrderedStore {
   if (store instanceof OrderedStore) return store;
   const why = `${what} needs an ordered namespace, but ${store.space.name} is ${store.kind}`;

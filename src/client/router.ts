@@ -1,14 +1,14 @@
-// A call waits for earlier ones on its keys (call-order.ts), and then for room in its lane
+// A call waits for earlier ones on its keys (call-order.ts), and then for space in its lane
 // (lanes.ts). The router then sends it until it has an answer or its timeout expires (timeout.ts).
 // Which server: server-routes.ts. When to try again: attempts.ts. What to report: outcomes.ts.
 //
 // Example: a `set` with the default timeout, whose primary A freezes.
 //
-//      0 ms  `submit`    Nothing is before it, so `send` numbers it, and gives attempt 1 to A.
+//      0 ms  `submit`    No call precedes it, so `send` numbers it, and gives attempt 1 to A.
 //   1000 ms  `sweep`     The attempt is late, but stays open. `mayHedge` allows attempt 2, with the
-//                        same number. It goes through B, because the link to A may be cut.
+//                        same number. It goes through B, because the link to A may be down.
 //   1200 ms  `onView`    C is the new primary, and gets attempt 3 at once.
-//   1300 ms  `onResult`  C answers Ok, and the call has ended. Later answers are dropped.
+//   1300 ms  `onResult`  C answers Ok, and the call is finished. Later answers are dropped.
 //
 // Had C refused the write, the call would wait for attempts 1 and 2, which may have succeeded. With
 // one of them still open after 5 s without progress, `giveUp` would report OUTCOME_UNKNOWN.
@@ -42,9 +42,12 @@ import { closedError } from './signals.js';
 import { Timeout } from './timeout.js';
 import { isCausal, WriteClock } from './write-clock.js';
 
-/** Shortest interval between two checks for due calls. A backlog adds to it, as it takes time. */
+/** Minimum interval between two scans for due calls, ms. It grows with the number of open calls. */
 const SWEEP_MS = { least: 25, perCall: 1 / 1000 } as const;
-/** A timer that is this late shows a blocked event loop. Also the most time to catch up, ms. */
+/**
+ * A timer that fires this late, ms, means that the event loop was blocked. Also the longest time
+ * spent on reading buffered answers afterwards.
+ */
 const BLOCKED_MS = 1000;
 
 export class Router implements CallSender<Call> {
@@ -77,9 +80,9 @@ export class Router implements CallSender<Call> {
   }
 
   /**
-   * Takes the operation over, and returns the number of the call for `abort`. Throws if the router
-   * is closed. `isOrdered`: false exempts the operation from the order of calls (D8), as is needed
-   * for those of a task that holds a place there.
+   * Takes ownership of the operation, and returns the call's number for `abort`. Throws if the
+   * router is closed. With `isOrdered` false, the operation does not wait for earlier calls on its
+   * keys (D8). A task that already holds its place in that order needs this.
    */
   submit(
     operation: Operation,
@@ -121,7 +124,7 @@ export class Router implements CallSender<Call> {
     const now = clock.now();
     if (call.place!.hasStalled !== true) call.timeout.progressMs = now;
     if (call.finalRefusal !== null) return this.wakeFor(call, now);
-    // The server is only slow. Copies of a whole pipeline would make it slower.
+    // The server is slow but answers. Resending a whole pipeline would make it slower.
     if (call.open === 1 && call.attempts === 1 && call.address === this.answering) {
       call.dueMs = now + attempts.ATTEMPT_MS;
       return this.wakeFor(call, now);
@@ -129,22 +132,22 @@ export class Router implements CallSender<Call> {
     if (attempts.isTooLate(call, now)) return this.timeOut(call);
     call.leastClock = putBehind(call, before, call.isUnsure);
     if (call.open === 0) call.attempts = 0;
-    // A stream keeps the order of its operations.
+    // A pipelined call goes to the server of its predecessor, because a stream keeps the order.
     if (before.length > 0) this.send(call, now, before[0]!.address);
     else if (call.link !== null || call.lane.admit(call)) this.send(call, now);
     else this.wakeFor(call, now);
   }
 
-  /** Ends a call as if its timeout had expired. */
+  /** Fails a call as if its timeout had expired. */
   abort(number: number): void {
     const call = this.calls.get(number);
     if (call !== undefined) this.giveUp(call, 'the call was aborted');
   }
 
-  /** Ends the calls that `failsFast` names, as if their timeouts had expired. */
+  /** Fails the calls for which `failsFast` is true (all, once closed), as if they had timed out. */
   fail(reason: string): void {
     const calls = Array.from(this.calls.entries(), ([, call]) => call);
-    // The last ones first, because the end of a call would send those that wait for it.
+    // Newest first, because finishing a call would send the calls that wait for it.
     for (const call of calls.toSorted((one, other) => other.number - one.number)) {
       if (this.isClosed || failsFast(call.operation)) this.giveUp(call, reason);
     }
@@ -167,8 +170,8 @@ export class Router implements CallSender<Call> {
   }
 
   /**
-   * Call with each new view. Calls whose bucket has another primary go there at once, because a
-   * frozen server leaves them unanswered. Ends the watches of deleted namespaces.
+   * Call with each new view. Resends at once the calls whose bucket has a new primary, because a
+   * frozen server would never answer them. Fails the watches of deleted namespaces.
    */
   onView(view: View): void {
     const now = clock.now();
@@ -197,7 +200,7 @@ export class Router implements CallSender<Call> {
     const { lane } = call;
     if (result.epoch > (views.view?.epoch ?? 0)) views.newer(result.epoch, address);
     if (lane.silences.size > 0) lane.silences.delete(address);
-    // An answer shows that the own cluster is back.
+    // If the cluster seemed replaced by another one, an answer shows that ours is back.
     if (views.replaced !== undefined) views.revalidate();
     if (call.isEnded) return;
     if (result.code === Code.Ok) {
@@ -210,9 +213,9 @@ export class Router implements CallSender<Call> {
       return;
     }
     attempts.noteRefusal(call, result, views.view?.epoch ?? 0);
-    // A transaction is aborted when one of its logs does not answer.
+    // A conflict is no sign of progress: a transaction also aborts when a log does not answer.
     if (call.finalRefusal === result && result.code !== Code.Conflict) lane.onAnswered(call, now);
-    // See `stillQueued`.
+    // The server reports that the call is still queued, which is progress: see `stillQueued`.
     if (result.more) lane.progressMs = now;
     if (result.code === Code.StaleClock) this.writeClock.correct(result.version);
     this.afterFailure(call, now);
@@ -228,13 +231,13 @@ export class Router implements CallSender<Call> {
     if (!call.isEnded) this.afterFailure(call, now);
   }
 
-  /** Makes a long poll late, because its server may be cut off or frozen (H1). */
+  /** Marks a long poll as overdue, because its server may be unreachable or frozen (H1). */
   onSilent(call: Call): void {
     call.dueMs = -Infinity;
     if (!call.isEnded) this.wakeFor(call, clock.now());
   }
 
-  /** Sends an attempt. Default of `to`: the server that `ServerRoutes` chooses. */
+  /** Sends an attempt, by default to the server that `ServerRoutes` chooses. */
   private send(call: Call, now: number, to = this.routes.choose(call, false)): void {
     const { view } = this.views;
     const { operation } = call;
@@ -254,17 +257,20 @@ export class Router implements CallSender<Call> {
     this.wakeFor(call, now);
   }
 
-  /** `isDirect`: to the primary, although it is the turn of another server. */
+  /** Retries a call. `isDirect` sends it to the primary, even if another server would be next. */
   private sendAgain(call: Call, now: number, isDirect = false): void {
     if (!this.returnToOrder(call)) this.send(call, now, this.routes.choose(call, isDirect));
   }
 
-  /** Returns a pipelined call to the order, which passes it to `begin` again. Otherwise false. */
+  /**
+   * Puts a pipelined call back into `CallOrder`, which later passes it to `begin` again. Returns
+   * false for any other call.
+   */
   private returnToOrder({ place }: Call): boolean {
     return place !== null && this.order.recall(place);
   }
 
-  /** Sends the calls of the backlog that the window takes. Fails those that would end too late. */
+  /** Sends queued calls while the lane's window has space. Fails those with too little time. */
   private release(lane: Lane<Call>): void {
     const outer = this.releasing;
     if (outer === lane || this.isClosed) return;
@@ -280,7 +286,7 @@ export class Router implements CallSender<Call> {
     this.releasing = outer;
   }
 
-  /** Continues after a failed attempt: waits for the others, reports, or plans the next one. */
+  /** Handles a failed attempt: waits for other open attempts, reports the refusal, or retries. */
   private afterFailure(call: Call, now: number): void {
     if (call.finalRefusal !== null) {
       const outcome = afterRefusal(call, call.finalRefusal);
@@ -291,7 +297,7 @@ export class Router implements CallSender<Call> {
     }
     if (this.returnToOrder(call)) {
       if (call.open > 0) return;
-      // The call that it waits for may need the room.
+      // Frees its slot in the lane, because the call that it waits for may need it.
       call.lane.leave(call);
       this.release(call.lane);
     } else if (call.open === 0) {
@@ -301,7 +307,7 @@ export class Router implements CallSender<Call> {
     }
   }
 
-  /** Replaces the clock, epoch or number that the refusal names as too old. Otherwise false. */
+  /** Renews the clock, epoch or request number that was refused as stale. Otherwise false. */
   private refresh(call: Call, refusal: Result): boolean {
     const { operation } = call;
     if (refusal.code === Code.StaleClock) this.writeClock.discard(call);
@@ -330,8 +336,8 @@ export class Router implements CallSender<Call> {
   }
 
   /**
-   * Answers may wait in the sockets if the application has blocked the event loop. They are read
-   * before calls are judged: for as long as bytes arrive, but no longer than it was blocked.
+   * If the application has blocked the event loop, answers may be waiting in the sockets. They are
+   * read before timeouts are checked: while bytes arrive, but at most as long as the block lasted.
    */
   private onTimer(): void {
     const firedMs = clock.now();
@@ -350,7 +356,7 @@ export class Router implements CallSender<Call> {
     read(true);
   }
 
-  /** Checks all calls. `readMs`: what had arrived by this time was read. */
+  /** Retries or fails all due calls. Answers that arrived before `readMs` have been read. */
   private sweep(readMs: number): void {
     this.timer = null;
     this.timerMs = Infinity;
@@ -366,7 +372,7 @@ export class Router implements CallSender<Call> {
     if (nextMs < Infinity) this.wakeAt(nextMs, now);
   }
 
-  /** Handles a call whose pause is over, or whose attempt is late. */
+  /** Handles a call whose backoff has elapsed, or whose attempt is overdue. */
   private onDue(call: Call, readMs: number, now: number): void {
     const { lane, mainLink, open } = call;
     lane.progressMs = Math.max(lane.progressMs, mainLink?.servedLateMs ?? -Infinity);
@@ -395,7 +401,7 @@ export class Router implements CallSender<Call> {
     this.calls.delete(call.number);
     if (this.calls.size === 0) this.timer?.unref();
     if (operation.client === this.numbering.id) this.numbering.resolve(operation.clientSequence);
-    // A further request of the call continues from there.
+    // If the caller sends another request with this timeout, it inherits the lane's progress.
     call.timeout.progressMs = Math.max(call.timeout.progressMs, lane.progressMs);
     lane.calls -= 1;
     lane.leave(call);
@@ -408,12 +414,15 @@ export class Router implements CallSender<Call> {
   }
 }
 
-/** True for the operations that `failFast` ends. Watches and leases outlast an outage. */
+/** True for the operations that `failFast` fails. Watches and lease renewals survive an outage. */
 export function failsFast(operation: Operation): boolean {
   return !isLongPoll(operation) && operation.ordered?.type !== 'renew';
 }
 
-/** True if the log continues without a server. It first has to work off what has queued up (R3). */
+/**
+ * True if the log has lost a replica and is available. Its calls then get more time, because the
+ * log first has to process its backlog (R3).
+ */
 function hasFailedOver(before: LogRow, { replicas, floor }: LogRow, view: View): boolean {
   const isAvailable = replicas.length >= floor && isUp(view, replicas[0] ?? 0);
   return isAvailable && !before.replicas.every((server) => replicas.includes(server));

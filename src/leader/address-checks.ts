@@ -7,10 +7,10 @@ import { duplicateOf, identify, IDENTIFY_MS } from '../transport/identify.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import type { IdentifyResponse } from '../wire/gen/kvs/v1/peer.js';
 
-/** Share of the caller's timeout that is used, so that the caller still receives the reason. */
+/** Fraction of the caller's timeout that a check may use, so the caller still gets the reason. */
 const SHARE = 0.8;
 
-/** Connections that are tried at once. Anything that reaches the port can ask for them. */
+/** Most concurrent checks, because any process that reaches the port can start one. */
 const MOST_CHECKS = 32;
 
 /** What the checks need of the view leader. */
@@ -21,16 +21,19 @@ interface Members {
 }
 
 interface Processes extends Members {
-  /** Returns `Registrant.start` of the server's process, if that sends heartbeats. */
+  /** Returns the start id (`Registrant.start`) of the server's process, if it sends heartbeats. */
   heardStart(server: Ordinal): number | undefined;
 }
 
 /** Checks the addresses of servers before they are registered. */
 export class AddressChecks {
-  /** What is being tried, by address: a server asks again before it has its answer. */
+  /** Checks in progress, by address. A server that retries its registration shares the check. */
   private readonly running = new Map<string, ReturnType<typeof identify>>();
 
-  /** `isStandalone`: the view is copied with its only server, so a copy is another store. */
+  /**
+   * `isStandalone`: the view is stored with its only server, so a copied directory is a separate
+   * store, not a duplicate server.
+   */
   constructor(
     private readonly credentials: Credentials,
     private readonly isStandalone = false,
@@ -55,19 +58,18 @@ export class AddressChecks {
       if (message !== null) return { code: DUPLICATE, message };
     }
     let message = await this.problem(request, leader, deadline);
-    // That process may have died a moment ago, or the view leader cannot connect to it.
+    // The other process may have just crashed, or the view leader cannot connect to it.
     if (hearsOther())
       message ??= `another process still sends the heartbeats of server ${known!.ordinal}`;
     return message === null ? null : { code: ADDRESS_REFUSED, message };
   }
 
   /**
-   * Why a server cannot be registered with its address, or null. Connects to the address, and asks
-   * the process there for the random number of its start.
+   * Returns why a server cannot be registered with its address, or null. Connects to the address,
+   * and compares the random start id of the process there with the one in the request.
    *
-   * A server that registers again with the address that it has is not looked for. Nor is a member
-   * refused because the view leader cannot connect to it: other servers may reach it, see
-   * `Reachability`.
+   * A server that registers again with its known address is not checked. Nor is a member refused
+   * because the view leader cannot connect to it: other servers may reach it, see `Reachability`.
    */
   async problem(
     { id, address, start }: Pick<Registrant, 'id' | 'address' | 'start'>,
@@ -79,7 +81,7 @@ export class AddressChecks {
     const isTaken = others.some((other) => other.address === address);
     const known = members.find((member) => member.id === id);
     if (known?.address === address && !isTaken) return null;
-    // Servers that stopped together may all come back at other addresses.
+    // Compares only with live servers: those that stopped together may all get new addresses.
     const mixed = mixedWith(
       others.filter(({ ordinal }) => leader.isLive(ordinal)),
       address,
@@ -97,7 +99,7 @@ export class AddressChecks {
     // A later attempt of this member may have registered meanwhile.
     const present = Array.from(leader.view.members.values()).find((member) => member.id === id);
     if (present?.address === address) return null;
-    // The address of a member that sends heartbeats is right as it is.
+    // A member that is not live is accepted unchecked. A live one keeps its working address.
     if (known !== undefined && !leader.isLive(known.ordinal)) return null;
     return (
       `the view leader cannot connect to this server at ${address} (${found}): start the server ` +
@@ -120,7 +122,7 @@ export class AddressChecks {
   }
 }
 
-/** Servers on loopback addresses are unreachable for those on other machines. */
+/** Returns an error if loopback and other addresses would be mixed in one cluster, or null. */
 function mixedWith(others: readonly Member[], address: string): string | null {
   const isLocal = isLocalAddress(address);
   const other = others.find((member) => isLocalAddress(member.address) !== isLocal);
@@ -131,7 +133,7 @@ function mixedWith(others: readonly Member[], address: string): string | null {
   return `${what}: other machines cannot reach a loopback address; ${remedy}`;
 }
 
-/** A server that has not joined has only its id. */
+/** Returns the server's ordinal, or its id if it has not joined. */
 function numberOf(id: string, members: readonly Member[]): string | number {
   return members.find((member) => member.id === id)?.ordinal ?? id;
 }

@@ -35,7 +35,7 @@ const NEARLY_FULL = "the view leader's disk is nearly full";
 const DISK_IS_FULL = "the view leader's disk is full: the view cannot change";
 const STORE_FULL = 'the view nearly fills its store: remove users, permissions or tokens';
 
-/** What a tenure needs of the process that runs the election. */
+/** What a tenure (one period as the active view leader) needs of the process that runs it. */
 export interface TenureHost {
   readonly election: Election;
   /** The error of the last call to the store that failed. */
@@ -52,11 +52,11 @@ export class LeaderDriver {
   private readonly streams = new Map<(reply: LeaderReply) => void, Ordinal>();
   private readonly streamOf = new Map<Ordinal, (reply: LeaderReply) => void>();
   private readonly watchers = new Set<(update: ViewUpdate) => void>();
-  /** Functions that end the open streams. */
+  /** Functions that close the open streams. */
   private readonly closers = new Set<() => void>();
-  /** Functions that carry out the commands that wait for a read of the store. */
+  /** Operator commands that wait for a read of the store, as functions that execute them. */
   private readonly admitted = new Set<() => unknown>();
-  /** The newest durable view, which other processes may know. */
+  /** The newest durable view. Other processes receive only durable views. */
   private durable: View;
   private isOver = false;
   /** Returns further warnings for `status`. */
@@ -68,7 +68,7 @@ export class LeaderDriver {
   constructor(
     readonly machine: ViewLeader,
     private readonly host: TenureHost,
-    /** True if the disk has space for more than the changes that failures require. */
+    /** True if the disk has space for operator commands, beyond the reserve for failovers. */
     private readonly hasSpace: () => boolean = () => true,
     private readonly guard: Pick<Guard, 'credentials' | 'validity'> = new OpenGuard(false),
   ) {
@@ -88,14 +88,14 @@ export class LeaderDriver {
     return this.durable;
   }
 
-  /** See `FoundingGuard.objection`. */
+  /** Why no new cluster may be created, or '': see `FoundingGuard.objection`. */
   get lostView(): string {
     return this.machine.founding.objection;
   }
 
   /**
-   * The users by which calls are authorised. A revocation counts before it is durable, because its
-   * user could otherwise undo it in that time.
+   * The users against which calls are authorised. A revocation applies before it is durable,
+   * because the revoked user could otherwise undo it in the meantime.
    */
   get newestUsers(): View['users'] {
     return this.machine.users.all;
@@ -103,7 +103,8 @@ export class LeaderDriver {
 
   /**
    * Registers a server. Resolves when the resulting change is durable, or to null if the server
-   * must try again. `certificate`: name of its certificate; null if the cluster has none.
+   * must retry. `certificate` is the name in its certificate; null if the cluster has no
+   * certificates.
    */
   async register(request: Registrant, certificate: string | null): Promise<RegisterAnswer | null> {
     if (this.isOver) return null;
@@ -120,12 +121,12 @@ export class LeaderDriver {
     return { ...answer, view: this.durable };
   }
 
-  /** `status` warns of the shares that `usages` returns. */
+  /** Sets the source of the resource usages that `status` warns about. */
   reportUsages(usages: () => readonly Usage[]): void {
     this.machine.outerUsages = usages;
   }
 
-  /** `status` shows it until the server is registered. */
+  /** Records a refused registration, which `status` shows until the server is registered. */
   noteRefusal(request: Registrant, why: string): void {
     this.refused.add(request, why, performance.now());
   }
@@ -135,7 +136,7 @@ export class LeaderDriver {
     return this.machine.isLive(server);
   }
 
-  /** Returns `Registrant.start` of the server's process, if that sends heartbeats. */
+  /** Returns the start id (`Registrant.start`) of the server's process, if it sends heartbeats. */
   heardStart(server: Ordinal): number | undefined {
     return this.machine.heardStart(server, performance.now());
   }
@@ -148,7 +149,7 @@ export class LeaderDriver {
   async remove(id: string, acceptLoss: boolean, dryRun: boolean): Promise<Removal> {
     const { operator } = this.machine;
     const remove = (): Removal => {
-      // This may be the first event after a stall, which only a tick notices.
+      // Ticks first, because this process may just have been paused, which only a tick detects.
       this.host.tick();
       return operator.remove(id, acceptLoss, dryRun);
     };
@@ -161,7 +162,7 @@ export class LeaderDriver {
     return this.changed(() => clusterSettings.change(wanted, false));
   }
 
-  /** `leaders`: returns all view leaders, this one included. */
+  /** Activates the newest protocol version. `leaders` returns all view leaders, this one too. */
   async finalizeUpgrade(leaders: () => readonly LeaderBuild[]): Promise<Finalized> {
     return this.changed(() => this.machine.finalizeUpgrade(leaders()));
   }
@@ -185,7 +186,7 @@ export class LeaderDriver {
     return this.changed(() => change(this.machine.shards));
   }
 
-  /** Changes the namespaces. `grows`: the view becomes larger. */
+  /** Changes the namespaces. `grows` is true if the change makes the view larger. */
   async namespaces(
     change: (namespaces: NamespaceCommands) => NamespaceAnswer,
     grows = false,
@@ -196,7 +197,7 @@ export class LeaderDriver {
 
   /**
    * Changes users, their permissions and tokens. It does not read the store first, because a
-   * revocation must count at once: see `newestUsers`. Commands that wait for such a read go first,
+   * revocation must apply at once: see `newestUsers`. Commands that wait for such a read run first,
    * because their permissions are not checked again (S2).
    */
   async users(change: (users: UserCommands) => UserAnswer, grows = false): Promise<UserAnswer> {
@@ -209,7 +210,7 @@ export class LeaderDriver {
 
   /** Sends every later view to the server through `reply`, until `disconnect`. */
   connect(server: Ordinal, reply: (reply: LeaderReply) => void): void {
-    // An earlier stream may belong to a paused process that a copy of its disk has displaced (V7).
+    // The earlier stream may belong to a paused process whose disk was copied and started (V7).
     const message = 'another heartbeat stream was opened for this server';
     const former = this.streamOf.get(server);
     if (former !== undefined) {
@@ -236,7 +237,7 @@ export class LeaderDriver {
     this.host.flushSoon();
   }
 
-  /** Calls `close` when the tenure ends, unless it is unsubscribed. */
+  /** Calls `close` when this view leader steps down. Returns a function that unsubscribes. */
   onEnd(close: () => void): () => void {
     this.closers.add(close);
     return () => this.closers.delete(close);
@@ -257,7 +258,7 @@ export class LeaderDriver {
     if (this.durable.rows.length === 0 && this.machine.view.rows.length > 0) {
       viewChange.phase = 'waiting';
     }
-    // The next view leader must know the end of a drain, because the server may be gone by then.
+    // A drain shows as complete only once that is durable, as the server may then be destroyed.
     const members = status.members.map((one) => {
       const { emptied, ...member } = one.member;
       if (!emptied || this.durable.members.get(member.ordinal)?.emptied) return one;
@@ -284,7 +285,7 @@ export class LeaderDriver {
       const warning = `${NEARLY_FULL}: it takes no commands that change anything; free up space`;
       return { ...status, warnings: [warning, ...warnings] };
     }
-    // Servers have not received the epoch that waits to be written.
+    // Reports the durable epoch, because servers have not received the one that is being written.
     const { epoch, reason, rows } = this.durable;
     const { rows: next } = this.machine.view;
     const late = rows.filter(({ replicas }, at) => replicas[0] !== next[at]?.replicas[0]).length;
@@ -295,7 +296,7 @@ export class LeaderDriver {
     return { ...status, epoch, reason, warnings: [warning, ...warnings] };
   }
 
-  /** Ends the tenure's streams, so that servers and clients look for the active view leader. */
+  /** Steps down and closes all streams, so servers and clients look for the active view leader. */
   end(): void {
     this.isOver = true;
     this.connector.close();
@@ -304,7 +305,7 @@ export class LeaderDriver {
     for (const close of Array.from(this.closers)) close();
   }
 
-  /** Sends a view that is stored. */
+  /** Sends a view that has become durable to all servers and watching clients. */
   publish(delta: ViewDelta, view: View): void {
     this.durable = view;
     this.epochs.add(delta, view);
@@ -328,7 +329,7 @@ export class LeaderDriver {
   }
 
   /**
-   * Carries out an operator's command and resolves when it is durable. It reads the store first, so
+   * Executes an operator's command and resolves when it is durable. It reads the store first, so
    * that a view leader that has lost its store or its role refuses before anything has changed.
    */
   private async changed<T>(change: () => T): Promise<T | OperatorRefusal> {

@@ -36,23 +36,23 @@ import { loadMs } from './load-clock.js';
 import { SlicedSteps, TimeSlice } from './time-slice.js';
 import { WriteDelay } from './write-delay.js';
 
-/** Interval at which a server that stops checks whether it is still needed. */
+/** Interval at which a stopping server checks whether it is still needed, ms. */
 const LEAVE_MS = 20;
 const CHECKPOINT_EVERY_MS = 60_000;
 /** Checkpoint interval while the disk is short of space, because a checkpoint frees some. */
 const CHECKPOINT_WHEN_SHORT_MS = 5_000;
-/** The clock is read every 16 operations. */
+/** Number of operations between two checks whether the time slice is used up. */
 const STEPS = 16;
-/** An operation is refused if it has waited for its turn longer than this and than its timeout. */
+/** A queued operation is refused once it has waited longer than both this, ms, and its timeout. */
 const LEAST_WAIT_MS = 500;
 const WAITED = refused(Code.Overloaded, 'the request timed out in the queue of a busy server');
-/** Up to this number, acknowledgements leave in a frame of their own. */
+/** Up to this many acknowledgements are sent at once, without waiting for the next batch. */
 const FEW_MESSAGES = 2;
 /** A forwarded operation whose link broke is routed again after this time. */
 const FORWARD_AGAIN_MS = 50;
 /**
- * With more unwritten engine rows than this, the server accepts only a reserve of writes (U3).
- * Up to twice as much may be in memory while they are written.
+ * With more unwritten bytes than this in the engine, the server admits only a small reserve of
+ * writes (U3). Up to twice as much may be in memory while they are written.
  */
 const OVERLAY_BYTES = 64 * 1024 * 1024;
 
@@ -60,7 +60,7 @@ const OVERLAY_BYTES = 64 * 1024 * 1024;
 export interface Network {
   send(to: Ordinal, message: PeerMessage): void;
   toLeader(message: LeaderMessage): void;
-  /** Sends all gathered messages now. */
+  /** Sends all buffered messages now. */
   flush(): void;
   /**
    * Forwards an operation to another server. The result is null if the link broke. Operations
@@ -74,9 +74,9 @@ export interface Network {
   ): void;
 }
 
-/** Where a driver reports to. */
+/** Callbacks and sinks for the driver's errors, alarms, metrics and log lines. */
 export interface DriverReports {
-  /** The process cannot continue. */
+  /** Called when the process must exit. */
   readonly fatal: (error: Error) => void;
   /** Reports an alarm to the operator. */
   readonly alarm: (alarm: Alarm) => void;
@@ -95,7 +95,7 @@ interface Arrived {
   at: number;
 }
 
-/** Messages that wait for the same group of the log. */
+/** Messages that wait for the same group commit of the write-ahead log. */
 class Held {
   readonly to: Ordinal[] = [];
   readonly messages: (PeerMessage | SelfMessage)[] = [];
@@ -103,7 +103,7 @@ class Held {
   constructor(readonly group: number) {}
 }
 
-/** True if no caller waits for the result. */
+/** True if the operation has waited so long that its caller has timed out. */
 function isOverdue({ timeoutMs }: Operation, waitedMs: number): boolean {
   return waitedMs > LEAST_WAIT_MS && waitedMs > timeoutMs;
 }
@@ -114,9 +114,9 @@ export function monotonicMs(): number {
 }
 
 /**
- * Runs the state machine of one storage server on the real clock, disk and network, and carries out
- * the content of its outbox. All inputs of one turn of the event loop form one batch: one group in
- * the log, one prepare message for each secondary of each log.
+ * Runs the state machine of one storage server on the real clock, disk and network, and executes
+ * the effects in its outbox. All inputs of one turn of the event loop form one batch: one group
+ * commit in the write-ahead log, and one prepare message for each secondary of each log.
  */
 export class Driver implements Outbox {
   readonly machine: StorageServer;
@@ -129,12 +129,12 @@ export class Driver implements Outbox {
   private readonly requests = new WindowMap<ServedRequest>();
   /** The requests that the present input has answered, as a linked list. */
   private answered: ServedRequest | null = null;
-  /** The server that the present input is from; this one for a flush; otherwise 0. */
+  /** The sender of the current input: a peer, this server after a disk flush, or otherwise 0. */
   private source: Ordinal = 0;
   private nextRequest = 1;
   /** Operations that are not processed yet, by stream and in order. */
   private readonly arrived = new Map<object, Arrived[]>();
-  /** Messages that wait for the newest group of the log. Older groups have their own callbacks. */
+  /** Messages that wait for the newest group commit. Older groups have their own callbacks. */
   private held: Held | null = null;
   private flushing = false;
   private running = false;
@@ -149,7 +149,7 @@ export class Driver implements Outbox {
   private beatMs = monotonicMs();
   private readonly writeDelay = new WriteDelay();
   private readonly slice = new TimeSlice();
-  /** Pages that have been read. Each can take milliseconds, and dozens arrive together (R1). */
+  /** Queue of completed page reads. Each can take milliseconds, and dozens arrive together (R1). */
   private readonly pages = new SlicedSteps();
   private stopped = false;
   private readonly load = new CpuLoad();
@@ -178,7 +178,7 @@ export class Driver implements Outbox {
     this.tickSoon();
   }
 
-  /** Waits at most `deadlineMs` until this server is in no set, and others have its writes. */
+  /** Waits at most `deadlineMs` until other servers have taken over its logs and causal writes. */
   async leave(deadlineMs: number): Promise<void> {
     this.run(() => this.machine.prepareToStop());
     const end = monotonicMs() + deadlineMs;
@@ -197,11 +197,11 @@ export class Driver implements Outbox {
     if (isShort) this.checkpointSoon();
   }
 
-  /** Accepts no more input. Durable data stays. */
+  /** Stops accepting input, and writes a final checkpoint. */
   async stop(): Promise<void> {
     this.stopped = true;
     clearTimeout(this.ticker);
-    // Ends the pauses of a checkpoint that is under way, which reports failures itself.
+    // Makes a running checkpoint continue without pauses. It reports failures itself.
     await this.storage.store.settled().catch(() => undefined);
     await this.checkpointing;
     await this.checkpoint();
@@ -226,7 +226,7 @@ export class Driver implements Outbox {
   }
 
   /**
-   * Handles operations that arrived together. Each is answered once, maybe before it returns.
+   * Handles operations that arrived together. Each is answered once, perhaps before this returns.
    * `isCounted`: see `Inbound.submit`.
    */
   submit(
@@ -236,12 +236,12 @@ export class Driver implements Outbox {
     isCounted = true,
   ): void {
     const arrivedMs = monotonicMs();
-    // Most writes do not read a record first, but those of ordered namespaces do.
+    // Prefetches only for reads and ordered namespaces, because other writes rarely read a record.
     if (operations.length > 1 && (isRead(operations[0]!.kind) || isOrdered(operations[0]!.key))) {
       this.storage.store.prefetch(operations);
     }
     const made = { operations, ids, answers, arrivedMs, isCounted, at: 0 };
-    // Operations on whole logs arrive alone, and in no order with others: see `ScanQueue`.
+    // Scans, counts and clears arrive alone and may be reordered: see `ScanQueue`.
     const sorted = operations.length === 1 ? this.sortFor(operations[0]!) : null;
     if (sorted === null) this.enqueue(made);
     else sorted.then(() => this.enqueue(made)).catch(this.fatal);
@@ -266,7 +266,7 @@ export class Driver implements Outbox {
     const before = this.arrived.get(from);
     if (before === undefined) this.arrived.set(from, [made]);
     else before.push(made);
-    // Otherwise earlier operations are being processed, and these follow them.
+    // Otherwise `serve` is already running or scheduled, and will reach these operations.
     if (isFirst) this.serve();
   }
 
@@ -357,7 +357,7 @@ export class Driver implements Outbox {
       for (let index = 0; index < to.length; index += 1)
         this.say(to[index]!, messages[index]!, now);
     });
-    // A few messages leave now. Many leave together with those of the next batch, because twice as
+    // A few messages are sent now. Many are sent with those of the next batch, because twice as
     // many frames would cost more time than they save.
     if (held.messages.length <= FEW_MESSAGES) this.network.flush();
   }
@@ -395,7 +395,7 @@ export class Driver implements Outbox {
       return 0;
     const { store, backlog } = this.storage;
     if (backlog === 0) return 0;
-    // This write may wait for compactions, so they must not wait after a start.
+    // This write is delayed by the compaction backlog, so start the deferred compactions now.
     if (store.isStarting) store.resume();
     return this.writeDelay.next(memoryOf(operation), backlog, monotonicMs());
   }
@@ -496,7 +496,7 @@ export class Driver implements Outbox {
     void complete();
   }
 
-  /** Passes an input to the state machine. The batch ends with this turn of the event loop. */
+  /** Passes an input to the state machine, and schedules the flush of the batch. */
   private run(input: (now: number) => void): void {
     if (this.stopped) return;
     this.later.push(input);
@@ -552,7 +552,7 @@ export class Driver implements Outbox {
   private endBatch(): void {
     if (this.stopped) return;
     this.later.push((now) => this.machine.flush(now, this));
-    // Inputs that the end of a batch causes form the next batch. The flush alone does not.
+    // If the flush has caused further inputs, they form the next batch.
     if (this.drain() > 1) this.endBatchSoon();
     this.network.flush();
     if (this.machine.ticks.dueMs < this.tickDueMs) this.tickSoon();
@@ -613,7 +613,7 @@ export class Driver implements Outbox {
     }
   }
 
-  /** Routes an operation again after its link broke. Its number prevents a second effect. */
+  /** Routes an operation again after its link broke. Its request number makes that idempotent. */
   private routeAgain(request: number, operation: Operation, deadlineMs: number): void {
     // Requests below 0 belong to the state machine itself.
     const served = this.requests.get(request);

@@ -49,7 +49,7 @@ export class Inbound implements OperationSink, PeerSink {
     return this.view?.parameters.replicaCount === 1;
   }
 
-  /** `isCounted`: false if the caller adds the operations to `counts` itself. */
+  /** Passes operations to the driver. `isCounted`: false if the caller updates `counts` itself. */
   submit(
     operations: readonly Operation[],
     ids: readonly number[],

@@ -27,29 +27,32 @@ import {
 } from '../wire/gen/kvs/v1/leader.js';
 import { notLeaderText } from './leader-relay.js';
 
-/** Time without an answer after which the next attempt begins: the first, and the longest, ms. */
+/** Time without an answer after which registration is retried, ms. It doubles up to `most`. */
 const CALL_MS = { least: 300, most: 2000 } as const;
-/** Least such time for each server of a large cluster, because all register together, ms. */
+/** Lower bound of that time per server in the cluster, ms, because all may register together. */
 const CALL_PER_SERVER_MS = 5;
 /** Deadline of a registration, ms. Its answer may wait for two writes to a slow view store. */
 const REGISTER_MS = 15_000;
 const NO_ANSWER = new CallError(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
 const PING_MS = 1000;
 const RETRY_MS = 200;
-/** Pause before the next attempt while a standby may take over; 1 ms for each server if more. */
+/** Pause between attempts while a standby may take over, ms; at least 1 ms per server. */
 const TAKEOVER_RETRY_MS = 25;
-/** Interval at which a view leader with standbys is checked. Twice this silence starts a search. */
+/**
+ * Interval of health checks of a view leader with standbys, ms. After twice this time without an
+ * answer, the server looks for a new one.
+ */
 const CHECK_MS = 250;
 const RETRY_CAP_MS = 2000;
 /**
- * Longest pause of a member, and its share for each server of a large cluster, ms. A view leader
+ * Longest backoff of a member, ms: `least`, or `perServer` times the cluster's size. A view leader
  * that lost its view must receive a registration of some member soon: see `FoundingGuard`.
  */
 const MEMBER_RETRY_MS = { least: 250, perServer: 30 } as const;
-/** Code of a failure that has none. */
+/** Code for an error that carries no refusal code. */
 const UNNAMED = 'REFUSED';
 const RECOVERING: ErrorCode = 'RECOVERING';
-/** The absence of the view leader is a warning when it has outlasted a restart, ms. */
+/** A missing view leader is logged as a warning after this time, ms, which exceeds a restart. */
 const WARN_MS = 10_000;
 
 /** What a server reports about itself. `view`: the newest durable one. */
@@ -86,27 +89,27 @@ export class LeaderLink {
   /** The view leader that was found last; '' before the first. */
   private address = '';
   private monitor: Monitor | null = null;
-  /** The cluster of the heartbeat stream. Without one any view leader is tried: see `--recover`. */
+  /** Cluster id of the open heartbeat stream. If '', any view leader is tried: see `--recover`. */
   private clusterId = '';
   private stream: Call<HeartbeatRequest> | null = null;
   /** Open calls of clients that this server has forwarded. A takeover cancels them (H1). */
   readonly relayed = new Set<Cancellable>();
   private closed = false;
-  /** True if this process has been a member. */
+  /** True once this process has registered. */
   private registered = false;
   private waiting: NodeJS.Timeout | undefined;
-  /** Number of the current attempt to register, and its start. */
+  /** Number of the current attempt to register, and when it started. */
   private attempt = 0;
   private attemptMs = -Infinity;
-  /** Open registrations. A later attempt does not end them, and the first success counts. */
+  /** Registrations in flight. A later attempt does not cancel them, and the first success wins. */
   private readonly calls = new Set<Cancellable>();
-  /** Lasts while this server is not registered. */
+  /** The logged problem "not registered", which is resolved at the next registration. */
   private readonly absence: LoggedProblem;
   /** Number of servers in the view of this server; 0 if it is new. */
   private members = 0;
-  /** True from the refusal of a view leader that has lost its view until a registration. */
+  /** True after a view leader reported that it lost its view. Registrations then carry ours. */
   private isViewWanted = false;
-  /** Ends the heartbeat stream, if there is one, and registers again. */
+  /** Closes the heartbeat stream, if there is one, and registers again. */
   registerAgain: (why: string) => void = () => undefined;
   /** Why this server is not registered; '' if it is. */
   problem = 'it has not answered yet';
@@ -114,7 +117,7 @@ export class LeaderLink {
   constructor(
     private readonly addresses: readonly string[],
     private readonly credentials: Credentials,
-    /** Called for each attempt. */
+    /** Returns the server's current description. Called for each attempt. */
     private readonly describe: () => Description,
     private readonly log: Logger,
     private readonly onRegistered: (registration: Registration) => void,
@@ -173,7 +176,7 @@ export class LeaderLink {
     this.finder.close();
   }
 
-  /** Replaces the step that is planned. */
+  /** Schedules `step` after `ms`, instead of any step that was scheduled before. */
   private after(ms: number, step: () => void): void {
     clearTimeout(this.waiting);
     this.waiting = setTimeout(step, ms);
@@ -242,7 +245,7 @@ export class LeaderLink {
 
   private whyNotFound(): CallError {
     const { peers, isShared } = this.finder;
-    // The list of addresses may name servers, too, as that of clients does, but not only servers.
+    // The addresses may include storage servers, but at least one must be a view leader.
     if (peers.length > 0 && peers.every(({ answer }) => answer?.relayed === true)) {
       const why = notLeaderText(peers[0]!.answer!.active);
       return new CallError(STATUS.FAILED_PRECONDITION, why, NOT_LEADER);
@@ -270,7 +273,7 @@ export class LeaderLink {
       this.onRefused(new RegistrationRefused(error.errorCode, error.details));
       return;
     }
-    // Another view leader answers at the address. The server continues with its last view (V3).
+    // Another cluster's view leader may be at the address. The server keeps its last view (V3).
     const isOther = code === VIEW_LOST ? this.members > 0 : isFinal(error) && code !== NOT_LEADER;
     const { absence } = this;
     if (isOther) {
@@ -281,7 +284,7 @@ export class LeaderLink {
     }
     this.problem = error.reason;
     if (code === ADDRESS_REFUSED) {
-      // The first refusal may come from a machine that is busy.
+      // The first refusal is not logged, because the machine may just have been busy.
       if (failures > 0) absence.report('error', `not registered, trying again: ${error.details}`);
     } else if (code !== TOO_EARLY) {
       const what = `waiting for the view leader at ${this.addresses.join(', ')}: ${this.problem}`;
@@ -302,7 +305,7 @@ export class LeaderLink {
     return Math.max(TAKEOVER_RETRY_MS, this.members);
   }
 
-  /** `known`: the view that the request has named. */
+  /** Handles a successful registration. `known` is our view, used if the response has none. */
   private onResponse(
     channel: Channel,
     response: RegisterResponse,
@@ -375,7 +378,7 @@ export class LeaderLink {
   }
 }
 
-/** A view leader that runs, too, is out of reach of other machines unless it has `--listen`. */
+/** Returns a hint for an unreachable view leader, which may be running without `--listen`. */
 function listenHint([address = '']: readonly string[], { name }: Credentials): string {
   const start = leaderCommand(address, name !== '');
   return `; correct --leader, or start it with that address (its default is 127.0.0.1): ${start}`;
@@ -388,7 +391,7 @@ function mostPauseMs(members: number): number {
   return Math.min(RETRY_CAP_MS, Math.max(least, members * perServer));
 }
 
-/** True for a refusal that waiting does not change. */
+/** True for a permanent refusal, which a retry cannot fix. */
 function isFinal({ status, refusal }: CallError): boolean {
   if (refusal === NOT_LEADER) return true;
   return status === STATUS.FAILED_PRECONDITION || status === STATUS.INVALID_ARGUMENT;

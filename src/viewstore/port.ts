@@ -1,4 +1,4 @@
-/** The value of a view store, and the version by which it is replaced. */
+/** The value of a view store, and its version for compare-and-set. */
 export interface StoredValue {
   /** Opaque. It changes with every write, and is compared only for equality. */
   readonly version: string;
@@ -6,10 +6,10 @@ export interface StoredValue {
 }
 
 /**
- * Holds one value that changes by compare-and-set: the view, and which view leader is active.
- * Calls may overlap, and end when `signal` aborts. They reject with a `KvsError` that names the
+ * Holds one value that changes by compare-and-set: the view, and which view leader is active. Calls
+ * may overlap, and are cancelled when `signal` aborts. They reject with a `KvsError` that names the
  * store and the cause. A rejected `write` has an unknown outcome, and may still take effect later.
- * Any other error ends the process.
+ * After any other error, the process exits.
  */
 export interface ViewStore {
   /** The directory or URL without credentials, for messages. */

@@ -33,23 +33,26 @@ import type { OrderedStore } from './ordered-store.js';
 import { changeOf } from '../../core/records/range-lists.js';
 
 const TTL_MS = 10_000;
-/** Longest wait of a request for changes, ms. Its timeout is twice its wait. */
+/** Longest wait of a long poll for changes, ms. The request's timeout is twice its wait. */
 const QUIET_MS = LIMITS.timeoutMs / 2;
-/** A holder begins to watch its key after this time, so a brief lock needs no request, ms. */
+/** A holder starts to watch its key after this time, ms, so a briefly held lock needs no watch. */
 const UNWATCHED_MS = 20;
 /** Pause after a failed request, before the keys are read again, ms. */
 const AGAIN_MS = { least: 250, most: 250 } as const;
-/** Leases that may end before the caller has ever waited. Then their time to live is too short. */
+/**
+ * Number of leases that may expire before the caller has started to wait. After that the call
+ * fails, because the TTL is too short.
+ */
 const FIRST_TRIES = 3;
-/** All queues have this prefix. A permission for it allows to take and to list locks. */
+/** Key prefix of all lock queues. A permission for it allows a user to take and to list locks. */
 export const LOCKS = 'lock/';
 
-/** Returns what the keys of a lock's queue begin with: no queue contains another one. */
+/** Returns the key prefix of a lock's queue. The name is escaped, so no queue contains another. */
 function queueOf(name: Key): Key {
   return `${LOCKS}${name.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
 }
 
-/** Returns a text whose order is that of the revisions. */
+/** Returns the revision padded with zeros, so that keys sort in the order of revisions. */
 function placeOf(revision: Revision): string {
   return String(revision).padStart(16, '0');
 }
@@ -57,9 +60,9 @@ function placeOf(revision: Revision): string {
 const arrivals = perProcess(() => ({ last: 0 }));
 
 /**
- * Returns a text that sorts contenders whose leases were granted together by their arrival. A
- * waiter watches the range up to its predecessors, so in a random order each release would wake a
- * third of the queue. Only the cost depends on this clock.
+ * Returns a key suffix that sorts contenders by arrival if their leases were granted at the same
+ * revision. A waiter watches the range up to its predecessors, so in a random order each release
+ * would wake a third of the queue. A wrong clock affects only performance.
  */
 function nextArrival(): string {
   const own = arrivals();
@@ -67,7 +70,7 @@ function nextArrival(): string {
   return placeOf(own.last);
 }
 
-/** Returns the name of the lock in whose queue the key is. */
+/** Returns the name of the lock whose queue contains the key. */
 export function lockNameIn(key: Buffer): Buffer {
   const [name = ''] = key.toString('latin1').slice(LOCKS.length).split('/');
   return Buffer.from(name.replaceAll('%2F', '/').replaceAll('%25', '%'), 'latin1');
@@ -82,9 +85,9 @@ export class Lock implements PublicLock, Fence {
   readonly #store: OrderedStore;
   readonly #lease: Lease;
   readonly #ownKey: Key;
-  /** What `withLock` runs. The client waits a moment for it before it closes. */
+  /** The result of the `withLock` callback. A closing client waits briefly for it. */
   #work: unknown = null;
-  /** True if another client has overwritten the key, so the end of the lease does not delete it. */
+  /** True if another client has overwritten the key, so revoking the lease does not delete it. */
   #isDetached = false;
   #isReleased = false;
 
@@ -150,8 +153,8 @@ export class Lock implements PublicLock, Fence {
   }
 
   /**
-   * Waits for the lock. A waiter that loses its lease or its key queues again, at the end. `value`:
-   * what others see of the holder.
+   * Waits for the lock. A waiter that loses its lease or its key rejoins the queue at the back.
+   * `value` is stored in the key, where other clients can read it.
    */
   static async take(
     store: OrderedStore,
@@ -167,7 +170,7 @@ export class Lock implements PublicLock, Fence {
     try {
       for (let tries = 1; wait.hasBegun || tries <= FIRST_TRIES; tries += 1) {
         wait.assertWanted();
-        // A former key would keep its place in the queue until its lease ends.
+        // The key of the previous attempt would stay in the queue until its lease expires.
         if (leave !== null) await untilAnswered(leave, wait.nextAttempt());
         try {
           const granted = store.lease(ttlMs, { timeoutMs });
@@ -179,7 +182,7 @@ export class Lock implements PublicLock, Fence {
           leave = () => lock.release();
           const seen = await lock.#waitForTurn(queue, holders, Math.min(quietMs, waitMs), wait);
           wait.assertWanted();
-          // If the lease has ended meanwhile, others may have the lock.
+          // If the lease has expired meanwhile, another client may hold the lock.
           if (!lock.held) continue;
           lock.#releaseOnClose();
           clock.setTimeout(() => void lock.#guard(seen, quietMs), UNWATCHED_MS).unref();
@@ -187,7 +190,7 @@ export class Lock implements PublicLock, Fence {
         } catch (error) {
           const isEnded = wait.attempt.aborted || hasCode(error, 'LEASE_ENDED');
           if (!isEnded && !(wait.hasBegun && isPassing(error))) throw error;
-          // With `failFast` the next request may fail at once.
+          // Backs off, because with `failFast` the next request may fail at once, too.
           if (isOutage(error)) await sleep(backoffMs(0, AGAIN_MS));
         }
       }
@@ -207,7 +210,7 @@ export class Lock implements PublicLock, Fence {
   #releaseOnClose(): void {
     const { onIdle } = this.#store.connection;
     const close = async (): Promise<void> => {
-      // The signal asks the work to stop before the next holder begins.
+      // Aborts the lock's signal, so that the work can stop before the next holder starts.
       this.#lease.abandon();
       await briefly(this.#work);
       await briefly(this.release());
@@ -217,17 +220,17 @@ export class Lock implements PublicLock, Fence {
   }
 
   /**
-   * Resolves to a revision at which fewer than `holders` older keys are in the queue, unless the
-   * lock is not `held` any more. `quietMs`: time between the requests of a waiter that is not next.
-   * There may be hundreds.
+   * Waits until fewer than `holders` older keys are in the queue, and returns that revision. Also
+   * returns if the lock is no longer `held`. `quietMs` is the time between the requests of a waiter
+   * that is not next in the queue, because there may be hundreds of those.
    */
   async #waitForTurn(queue: Key, holders: number, quietMs: number, wait: Wait): Promise<Revision> {
     const { attempt } = wait;
     const { timeoutMs } = wait.options;
-    // Leases of later places were granted after this key was created.
+    // Keys from `end` on are newer, because their leases were granted after this key was created.
     const end = queue + placeOf(this.token);
-    // When a key is deleted, only the next `holders + 1` in the queue are notified. A waiter
-    // cannot be the next one while that number of older keys exists.
+    // Each waiter watches only the `holders + 1` keys before it, so a delete wakes few waiters. It
+    // cannot be next in the queue while all of these keys exist.
     const read = (): Promise<Read> =>
       this.#read({ start: queue, end }, holders + 1, { signal: attempt, timeoutMs });
     Lease.onEnd(this.#lease, wait.endAttempt);
@@ -240,7 +243,7 @@ export class Lock implements PublicLock, Fence {
         wait.begin();
         const isNext = older.length === holders;
         const gone = await this.#untilGone(older, revision, isNext ? 0 : quietMs, attempt);
-        // No other key can become an older one.
+        // No second read is needed, because every key that is created later is newer than ours.
         if (gone !== null && isNext) return gone;
       }
       return 0;
@@ -249,7 +252,7 @@ export class Lock implements PublicLock, Fence {
     }
   }
 
-  /** Watches the key of a holder from a revision on, until the lock is lost or released. */
+  /** Watches the holder's own key after a revision, until the lock is lost or released. */
   async #guard(after: Revision, quietMs: number): Promise<void> {
     let seen: Revision | null = after;
     while (this.held) {
@@ -263,7 +266,7 @@ export class Lock implements PublicLock, Fence {
     }
   }
 
-  /** Verifies the own key, and reads up to `count` keys that were created last before it. */
+  /** Verifies this lock's key, and returns up to `count` keys that directly precede it in age. */
   async #read(range: KeyRange, count: number, call: CallOptions): Promise<Read> {
     const keys: KeyVersion[] = [];
     const left = (): number => Math.min(count + 1 - keys.length, LIMITS.rangeKeys);
@@ -281,7 +284,7 @@ export class Lock implements PublicLock, Fence {
     return { older, revision: options.revision };
   }
 
-  /** Loses the lock unless this is its key as it was queued. A deletion has the numbers 0. */
+  /** Marks the lock as lost if its key was deleted or overwritten. A deletion has `created` 0. */
   #verify(own: Pick<KeyVersion, 'created' | 'lease'> | undefined): void {
     this.#isDetached = own?.created === this.token && own.lease !== this.#lease.id;
     if (own?.created === this.token && !this.#isDetached) return;
@@ -290,8 +293,8 @@ export class Lock implements PublicLock, Fence {
   }
 
   /**
-   * Watches other keys and the own one. Resolves to the revision that was reached when another key
-   * was deleted, or to null if the lock is lost or the keys must be read again.
+   * Watches `others` and this lock's key. Returns the revision reached when one of `others` was
+   * deleted, or null if the lock is lost or the keys must be read again.
    */
   async #untilGone(
     others: readonly Key[],
@@ -309,7 +312,7 @@ export class Lock implements PublicLock, Fence {
           this.#store.changes(range, after, quietMs, signal),
           signal,
         );
-        // Only a read shows which keys had a large lease.
+        // The revocation of a lease with many keys does not list them, so the queue is read again.
         if (answer.changes.some(({ deleted }) => deleted?.[0]?.lease !== undefined)) return null;
         const versions = answer.changes.flatMap((change) => {
           if (change.deleted === undefined) return change.versions;
@@ -321,7 +324,7 @@ export class Lock implements PublicLock, Fence {
       }
     } catch (error) {
       if (!(error instanceof KvsError) || signal?.aborted === true) throw error;
-      // The next read reports a failure that lasts. Only a waiter keeps the process running.
+      // The next read reports a persistent failure. Only a waiter keeps the process running.
       const pauseMs = error.code === 'COMPACTED' ? 0 : backoffMs(0, AGAIN_MS);
       await sleep(pauseMs, { signal, ref: signal !== undefined });
     }
@@ -336,7 +339,7 @@ interface Read {
 
 /** One call that waits for a lock. It consists of attempts, each with its own lease and key. */
 class Wait {
-  /** True once the lock was seen to be taken. From then on, failures do not end the wait. */
+  /** True once the lock was seen to be taken. After that, transient errors are retried. */
   hasBegun = false;
   isLate = false;
   private present = new AbortController();
@@ -360,7 +363,7 @@ class Wait {
     if (this.isClosed) throw closedError();
   }
 
-  /** Aborted when the attempt or the whole wait is over. */
+  /** Aborted when the current attempt or the whole wait is cancelled or times out. */
   get attempt(): AbortSignal {
     return this.present.signal;
   }
@@ -372,14 +375,14 @@ class Wait {
     this.endAttempt();
   };
 
-  /** Returns the signal of the next attempt, which is aborted if the wait is over. */
+  /** Returns the signal of the next attempt. It is already aborted if the wait is over. */
   nextAttempt(): AbortSignal {
     const isOver = this.isLate || this.isClosed || this.options.signal?.aborted === true;
     if (this.attempt.aborted && !isOver) this.present = new AbortController();
     return this.attempt;
   }
 
-  /** Starts counting `waitMs`. */
+  /** Starts the timer for `waitMs`. */
   begin(): void {
     if (this.hasBegun) return;
     this.hasBegun = true;
@@ -424,16 +427,16 @@ export async function* holdersOf(
         yield first;
       }
     } catch (error) {
-      // Changes whose history is gone are skipped.
+      // The history was compacted, so start again from a new snapshot.
       if (hasCode(error, 'COMPACTED')) continue;
-      // An observer that has begun outlasts an outage, as a watch does.
+      // After its first result, an observer retries through outages, as a watch does.
       if (shown === undefined || !isPassing(error)) throw error;
       await untilAborted(sleep(backoffMs(0, AGAIN_MS), { ref: false }), options.signal);
     }
   }
 }
 
-/** True for a failure after which the same request may succeed. */
+/** True for a transient error, after which the same request may succeed. */
 function isPassing(error: unknown): boolean {
   return error instanceof KvsError && (error.retryable || error.code === 'COMPACTED');
 }

@@ -51,7 +51,7 @@ import { Timeout } from '../timeout.js';
 import { KeyWatch } from '../watch/key-watch.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
 
-/** The store of a hashed or causal namespace. The servers refuse what a causal one lacks. */
+/** The store of a hashed or causal namespace. Servers refuse what causal ones do not support. */
 export class HashedStore implements Store {
   readonly kind: NamespaceKind;
   readonly scope: WatchTokens;
@@ -82,7 +82,7 @@ export class HashedStore implements Store {
     read: (result: Result) => T,
   ): Promise<T> {
     const { under, keeps } = options;
-    // Only a transaction can depend on a lock, or keep the end of a value.
+    // Only a transaction can depend on a lock, or keep the expiry time of the old value.
     if (under === undefined && (keeps === undefined || keeps.ttlMs + this.space.ttlMs === 0)) {
       const kind = value === null ? OperationKind.Delete : OperationKind.Set;
       return this.ask(kind, this.stored(key), value, options, read);
@@ -121,7 +121,7 @@ export class HashedStore implements Store {
       return this.ask(OperationKind.Add, this.stored(key), toDecimal(amount), parts, sumIn);
     }
     return alone(this, key, options, (store, left) => {
-      // The write is a set, whose condition is the version.
+      // The write below is a set conditional on the version, so `ifNotNegative` is checked here.
       const plain = { ...left, ifNotNegative: undefined };
       return readAndWrite(store, key, plain, async (before, write) => {
         const value = checkedSum(before.found ? before.value : null, amount, ifNotNegative);
@@ -173,7 +173,7 @@ export class HashedStore implements Store {
     return watch.run(options.timeoutMs ?? timeoutMs);
   }
 
-  /** Returns the reads of whole buckets for one call. */
+  /** Returns a reader of whole buckets that uses the signal and timeout of one call. */
   reads({ signal, timeoutMs }: CallOptions): BucketReads {
     const { connection } = this;
     return new BucketReads(
@@ -184,7 +184,7 @@ export class HashedStore implements Store {
     );
   }
 
-  /** `key`: as it is stored. */
+  /** Sends one operation. `key` is the stored key, which includes the namespace's prefix. */
   ask<T>(
     kind: OperationKind,
     key: Key,
@@ -210,7 +210,7 @@ export class HashedStore implements Store {
     return ttlMs === undefined || value === null ? plain : { ...plain, ttlMs };
   }
 
-  /** Sends a transaction, and again after a conflict. `read` also gets its request number. */
+  /** Sends a transaction, and retries it after a conflict. `read` also gets its request number. */
   private async commit<T>(
     changes: readonly ConditionalWrite[],
     options: Fenced,
@@ -220,9 +220,9 @@ export class HashedStore implements Store {
     const { under, signal, timeoutMs } = options;
     const timeout = Timeout.of(connection, options);
     const writes = under === undefined ? changes : [this.partOf(under), ...changes];
-    // The lock is in a namespace.
+    // The lock's key is in a named namespace, and operations on such keys need a view context.
     const context = under && factory.viewContext;
-    // Later calls on the keys wait for the repetitions, too.
+    // Keeps the place in the call order, so that later calls on the keys wait for the retries.
     let kept: CallPlace | undefined;
     const keep = (place: CallPlace): void => void (kept = place);
     try {
@@ -244,8 +244,8 @@ export class HashedStore implements Store {
   }
 
   /**
-   * Returns the first part of a transaction that depends on a lock. Throws if the namespace of the
-   * lock was deleted, or is in another cluster (I1).
+   * Returns the condition "the lock is still held", as the first write of a transaction. Throws if
+   * the lock's namespace was deleted, or is in another cluster (I1).
    */
   private partOf({ scope, key, token }: Fence): ConditionalWrite {
     scope.assertCluster(this.scope.clusterId, 'the lock', 'take a lock in the cluster of the keys');

@@ -42,7 +42,7 @@ class Arrivals {
     this.wake();
   }
 
-  /** Ends a `take` that waits. */
+  /** Wakes a waiting `take`. */
   hurry(): void {
     this.wake();
   }
@@ -59,28 +59,28 @@ class Arrivals {
 }
 
 /**
- * One watch of hashed keys: a request to each log that has some, which the primary answers when a
- * key changes. The next request to that log leaves when the answer was processed, so a reader that
- * is slow costs the server nothing.
+ * One watch of hashed keys. It keeps one long poll open to each log that may have the keys, and the
+ * primary answers when a key changes. The next poll is sent only after the answer was processed, so
+ * a slow reader costs the server nothing.
  */
 export class KeyWatch {
   private readonly arrivals = new Arrivals();
   private readonly open = new Set<LogId>();
   private positions = new LogPositions(0, 0);
   private readonly namespace: number;
-  /** See `BucketReads.onlyBucketOf`. */
+  /** The one bucket that holds the whole range, or null: see `BucketReads.onlyBucketOf`. */
   private readonly only: BucketId | null;
   private view: View;
   /** Longest time until a server reports progress, ms. */
   private waitMs = 0;
-  /** True once the watch has begun. Requests are repeated from then on. */
+  /** True once the watch has its start positions. From then on, failed requests are retried. */
   private hasBegun = false;
 
   constructor(
     private readonly reads: BucketReads,
     private readonly views: Pick<ViewSource, 'watch'>,
     private readonly tokens: WatchTokens,
-    /** The user's part of the keys. */
+    /** The watched keys, without the namespace's prefix. */
     private readonly range: KeyRange,
     private readonly options: FollowOptions,
   ) {
@@ -89,7 +89,7 @@ export class KeyWatch {
     this.view = reads.view();
   }
 
-  /** See `Store.watch`. `timeoutMs`: that of each request. */
+  /** See `Store.watch`. `timeoutMs` applies to each request. */
   async *run(timeoutMs: number): AsyncGenerator<ChangeBatch, void> {
     const { from, snapshot = false, progressMs, signal } = this.options;
     this.waitMs = progressFor(timeoutMs, progressMs);
@@ -114,7 +114,7 @@ export class KeyWatch {
     return this.reads.buckets(this.range);
   }
 
-  /** The logs that may have the keys, each with those of its buckets that may. */
+  /** The logs that may hold keys of the range, each with its buckets that may hold them. */
   private get logs(): Pick<LogRow, 'log' | 'buckets'>[] {
     const { view, only } = this;
     if (only === null) return logsInPool(bucketOf(keyIn(this.namespace, ''), view), view);
@@ -122,7 +122,7 @@ export class KeyWatch {
     return row === undefined ? [] : [{ log: row.log, buckets: [only] }];
   }
 
-  /** Returns the present positions, and enters them into the filter. */
+  /** Returns the current position of each log, and records the logs' versions in the filter. */
   private async begin(filter?: SnapshotFilter): Promise<LogPositions> {
     const { buckets } = this;
     const positions = new LogPositions(buckets[0]!, buckets.length);
@@ -146,14 +146,14 @@ export class KeyWatch {
     return this.tokens.at(this.positions.token);
   }
 
-  /** Yields the present keys of the range, and perhaps others. */
+  /** Yields the current keys of the range, and perhaps keys outside it. */
   private async *records(): AsyncGenerator<KeyVersion> {
     const { range } = this;
     const reads = this.reads.through((kind, key, parts) => this.insist(kind, key, parts));
     const key = onlyKeyOf(range);
     if (key === null) {
       const prefix = keyIn(this.namespace, commonStart(range));
-      // A watch outlasts every outage (W1).
+      // No timeout, because a watch survives every outage (W1).
       for await (const found of reads.export(prefix, undefined, Infinity)) yield versionOf(found);
       return;
     }
@@ -164,8 +164,8 @@ export class KeyWatch {
   }
 
   /**
-   * Yields the present keys, then the changes made while they were read. Only after these there is
-   * a token.
+   * Yields the current keys, then the changes made while they were read. Batches have no resume
+   * token until the snapshot is consistent.
    */
   private async *snapshot(filter: SnapshotFilter): AsyncGenerator<ChangeBatch> {
     const { range, view } = this;
@@ -189,7 +189,7 @@ export class KeyWatch {
     }
   }
 
-  /** `isEager`: also yields an element without changes for each answer that has none. */
+  /** Yields changes forever. With `isEager`, every answer also yields an empty batch. */
   private async *changes(filter?: SnapshotFilter, isEager = false): AsyncGenerator<ChangeBatch> {
     const { arrivals } = this;
     const { progressMs = 0, signal } = this.options;
@@ -252,7 +252,7 @@ export class KeyWatch {
   }
 }
 
-/** Returns the versions with the user's part of their keys. */
+/** Returns the versions without the namespace's prefix in their keys. */
 function plain(versions: readonly KeyVersion[]): KeyVersion[] {
   return versions.map((one) => ({ ...one, key: plainKey(one.key) }));
 }

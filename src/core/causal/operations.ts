@@ -23,14 +23,14 @@ import { isForgotten, isUp, type LogRow } from '../view/view.js';
 interface CausalBuckets {
   readonly bucket: (id: BucketId) => CausalBucket;
   readonly known: (id: BucketId) => Vector;
-  /** Union of the vectors of all other holders. */
+  /** Union of the version vectors of all other replicas of the bucket. */
   readonly knownByOthers: (id: BucketId) => Vector;
   readonly confirmation: Confirmation;
   readonly proofs: ContextProofs;
   /** True if this server serves the causal store of the bucket. */
   readonly serves: (id: BucketId, row: LogRow) => boolean;
   readonly intake: Intake;
-  /** True when all surviving writes of a server that was given up at `epoch` are here. */
+  /** True when this replica has all surviving writes of a server that was given up at `epoch`. */
   readonly hasRest: (bucket: CausalBucket, server: Ordinal, epoch: Epoch) => boolean;
   readonly change: (bucket: CausalBucket, change: Partial<CausalChange>, fresh: boolean) => void;
   /** Call when the write with that number is durable. */
@@ -38,13 +38,13 @@ interface CausalBuckets {
 }
 
 /**
- * Receives the operations of clients on causal keys. It refuses them, keeps them until this server
- * can serve them, forwards them to a replica, or passes them to `reads` and `writes`.
+ * Receives client operations on causal keys. It refuses them, parks them until this server can
+ * serve them, forwards them to a replica, or passes them to `reads` and `writes`.
  */
 export class CausalOperations {
   readonly reads: CausalReads;
   readonly writes: CausalWrites;
-  /** True while operations wait for the comparison after a start. */
+  /** True while operations are parked until this restarted server has compared its writes. */
   private isWaiting = true;
   private turn = 0;
   /** True once the server is about to stop. */
@@ -84,8 +84,8 @@ export class CausalOperations {
   }
 
   /**
-   * True if an operation may be sent to another server although a first one may have applied it.
-   * There a causal write without a clock of its own would be a second write (D4).
+   * True if an operation may be sent to a second server although the first may have applied it.
+   * False for a causal write without a client timestamp, which would be applied twice (D4).
    */
   mayRepeat(operation: Operation): boolean {
     const { context, stamp } = operation;
@@ -93,7 +93,10 @@ export class CausalOperations {
     return !isForCausal(operation, this.host.view);
   }
 
-  /** Serves a causal operation, and stops any whose namespace is unknown. Otherwise false. */
+  /**
+   * Handles a causal operation, or refuses or parks any operation whose namespace is unknown.
+   * Returns false if the caller must handle the operation.
+   */
   takes(request: number, operation: Operation, bucket: BucketId, row: LogRow): boolean {
     const { context } = operation;
     // Only operations on keys of namespaces have a context.
@@ -134,7 +137,7 @@ export class CausalOperations {
       else host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
     }
-    // Sessions would wait for a write that is not sent on in time, until this server is back.
+    // A stopping server may not replicate the write, and sessions would wait until it restarts.
     const isTooLate = this.isStopping && isWrite(operation) && this.othersUp(row).length > 0;
     if (isTooLate || !this.buckets.serves(bucket, row)) {
       this.pass(request, operation, bucket, row);
@@ -149,7 +152,7 @@ export class CausalOperations {
     if (this.awaitsRow(request, operation, bucket)) return;
     this.skipNumbers();
     const excess = this.clock.objectionTo(context);
-    // A signed clock is that of a stored write, which may never reach this server's buckets.
+    // A signed clock is accepted: it is from a stored write that this server may never receive.
     if (excess !== null && this.buckets.proofs.verified(context) === null) {
       host.requests.refuse(request, bucket, Code.Invalid, excess);
     } else if (this.isDeleteWithoutSpace(operation, bucket)) {
@@ -161,7 +164,7 @@ export class CausalOperations {
     } else this.reads.submit(request, operation, bucket);
   }
 
-  /** Like the gate `coldRows` of `Admission`, which only operations of logs pass. */
+  /** True if the operation waits for its row from a slow disk, as in `Admission.coldRows`. */
   private awaitsRow(request: number, operation: Operation, id: BucketId): boolean {
     const { store, fetches } = this.host;
     if (!store.isSlow || isOfBucket(operation.kind)) return false;
@@ -176,7 +179,7 @@ export class CausalOperations {
     return kind === OperationKind.Delete && !intake.hasSpaceForTombstone(bucket(id), key);
   }
 
-  /** Call with each tick. Retries what waited. */
+  /** Call with each tick. Retries the parked operations. */
   resume(): void {
     if (!hasCausal(this.host.view)) return;
     this.skipNumbers();
@@ -189,7 +192,7 @@ export class CausalOperations {
     this.writes.skip(this.buckets.proofs.usedBy(this.host.self));
   }
 
-  /** Forwards the operation to a replica of the bucket. They take turns, as one may be silent. */
+  /** Forwards the operation to the bucket's replicas round-robin, as one may be unresponsive. */
   private pass(request: number, operation: Operation, id: BucketId, row: LogRow): void {
     const { host } = this;
     const up = this.othersUp(row);

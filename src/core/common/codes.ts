@@ -35,7 +35,7 @@ export const Code = {
 
 export type Code = (typeof Code)[keyof typeof Code];
 
-/** What a code means to the layers above; one row each, so that no layer has its own table. */
+/** The properties of a code. All layers use this one table. */
 export interface CodeRow {
   /** Stable name, as in JSON output and error lines. */
   readonly name: RefusalCode | 'OK';

@@ -37,9 +37,9 @@ import { partResult, TOO_MUCH, withoutValue } from './snapshot-reads.js';
 const EMPTY = new Uint8Array(0);
 
 /**
- * Carries out admitted operations on the hashed keys of one log, as `OrderedSpaces` does for
- * ordered ones. Reads see the committed state. Conditions see all logged entries, as the log order
- * requires, and a result that rests on an uncommitted entry is sent when that commits.
+ * Executes admitted operations on the hashed keys of one log, as `OrderedSpaces` does for ordered
+ * keys. Reads see the committed state. Conditions see all logged entries, as the log order
+ * requires. A result that depends on an uncommitted entry is sent when that entry commits.
  */
 export class HashedKeys {
   readonly feed: LogFeed;
@@ -85,7 +85,7 @@ export class HashedKeys {
         return this.clears.submit(request, operation);
       case OperationKind.Follow:
         return this.feed.submit(request, operation);
-      // These have keys of ordered namespaces, or go to `LogSnapshots`.
+      // Not reached: these kinds go to `OrderedSpaces` or to `LogSnapshots`.
       case OperationKind.OrderedRead:
       case OperationKind.OrderedWrite:
       case OperationKind.Snapshot:
@@ -96,7 +96,7 @@ export class HashedKeys {
   }
 
   private get(request: number, operation: Operation, bucket: BucketId): void {
-    // The answer is written at once.
+    // `peek` does not copy the record, which is safe because the answer is encoded at once.
     const record = this.host.store.peek(bucket, operation.key);
     if (record === undefined) {
       this.host.requests.answer(request, Result.from(this.host, bucket));
@@ -111,7 +111,7 @@ export class HashedKeys {
     this.host.requests.answer(request, result);
   }
 
-  /** Reads keys of this log at one instant, which is this step. */
+  /** Reads several keys of this log atomically, within one step of the state machine. */
   private getr(request: number, operation: Operation): void {
     const { keys = [] } = operation.reads ?? {};
     const { host, primary } = this;
@@ -141,7 +141,8 @@ export class HashedKeys {
   }
 
   private write(request: number, operation: Operation): void {
-    // A set without a condition replaces a damaged record, too. Other writes read it again.
+    // Ignores damage, because a set without a condition may replace a damaged record. Other writes
+    // read the record again below.
     if (this.expiry.mayBeDue(operation.key)) {
       this.host.integrity.guarded(() => this.records.endWhatIsDue([operation.key]));
     }
@@ -169,18 +170,18 @@ export class HashedKeys {
     this.logWrite(request, operation, kind, value, deletes ? { previous } : null);
   }
 
-  /** Replaces `IfMissing` by the condition that it amounts to for the present record. */
+  /** Resolves `IfMissing`: no condition if the record is lost, otherwise `IfAbsent`. */
   private conditionOf({ key, condition }: Operation): ConditionKind {
     if (condition !== ConditionKind.IfMissing) return condition;
     if (this.records.isLost(key, false)) return ConditionKind.None;
-    // Throws if a large value is damaged, which a condition does not read.
+    // Throws if a large value is damaged. The condition alone would not read the value.
     this.records.newest(key);
     return ConditionKind.IfAbsent;
   }
 
   /**
-   * The entry of an add states the sum, so every replica stores the same value, and the table of
-   * results has the sum for retries.
+   * Logs the sum instead of the increment, so every replica stores the same value, and a retry
+   * finds the sum in the table of request results.
    */
   private add(request: number, operation: Operation): void {
     const { key, ttlMs } = operation;
@@ -190,7 +191,7 @@ export class HashedKeys {
     const ifNotNegative = operation.condition === ConditionKind.IfNotNegative;
     const sum = sumOf(record && bare(record), fromDecimal(operation.value) ?? 0, ifNotNegative);
     if (typeof sum !== 'number') {
-      // The refusal may reveal that the value has expired, so it must not come back (TTL).
+      // The refusal may reveal the expiry, so log the delete: the value must not reappear (TTL).
       this.records.endWhatIsDue([key]);
       this.refuseFor(request, operation, sum.code, sum.detail);
       return;
@@ -213,7 +214,7 @@ export class HashedKeys {
     }
   }
 
-  /** Begins a transaction, at the primary of the first key's log. */
+  /** Starts a transaction. This server is the primary of the log that has its first key. */
   private setr(request: number, operation: Operation): void {
     const { admission, coordinator } = this.serving;
     if (this.serving.awaitsLockEnd(request, operation)) return;
@@ -253,7 +254,7 @@ export class HashedKeys {
     serving.answerAtCommit(request, operation, entry);
   }
 
-  /** Returns the refusal because of the lock or a condition; null if there is none. */
+  /** Returns the refusal if the transaction's lock is lost or a condition fails; otherwise null. */
   private abortOf(
     operation: Operation,
     asked: readonly ConditionalWrite[],
@@ -309,7 +310,7 @@ export class HashedKeys {
     return result;
   }
 
-  /** Answers the retry of a write. An add gets the time that its key has left now. */
+  /** Answers the retry of a write. For an add, the answer has the key's current TTL. */
   answerAgain(request: number, operation: Operation, bucket: BucketId, first: DedupResult): void {
     const { host } = this;
     const { kind, key } = operation;
@@ -317,7 +318,7 @@ export class HashedKeys {
     if (kind === OperationKind.Add) {
       host.integrity.guarded(() => {
         const record = this.primary.state.headOf(key, host.store);
-        // 0 would mean that the key stays.
+        // The key has gone. Its TTL is 1 ms, because 0 would mean that it never expires.
         result.ttlMs = record === undefined ? 1 : this.expiry.ttlOf(record);
       });
     }

@@ -14,18 +14,18 @@ import { kept, shown, versionsIn } from './entry-changes.js';
 import { logsPrevious } from './replaced-values.js';
 import type { HashedLog } from './hashed-log.js';
 
-/** Changes stay in memory for this time after the last request, because the next one needs them. */
+/** Changes stay in memory for this time after the last request, ms, for the watcher's next one. */
 const KEPT_MS = 10_000;
-/** The feed has one log, so its watchers need no namespace. */
+/** The prefix under which all watchers are indexed: this feed does not separate namespaces. */
 const ALL = '';
 const NO_PREVIOUS =
   'previous values of these keys are not logged; watch without them, or use a namespace that was ' +
   'created with --previous or --kind ordered';
 
 /**
- * The changes of one log for watchers of hashed keys, at its primary (W1). The replicated log is
- * the feed, so keys that are not watched cost nothing. Each entry is converted once, however many
- * requests wait. Older entries are read from the disk: see `ChangeHistory`.
+ * Serves the changes of one log to watchers of hashed keys, at its primary (W1). The replicated log
+ * is the feed, so unwatched keys cost nothing. Each entry is converted once, however many requests
+ * wait. Older entries are read from the disk: see `ChangeHistory`.
  */
 export class LogFeed {
   private readonly watchers: Watchers;
@@ -74,7 +74,8 @@ export class LogFeed {
       return;
     }
     if (place.after > after) {
-      // Nothing is between the logs of these buckets. Others may be at another position.
+      // Skips the gap between a former log and its successor, which has no changes. The answer
+      // covers only these buckets, because others may be at another position.
       host.requests.answer(request, followed(host, place.buckets, place.after, []));
       return;
     }
@@ -97,7 +98,7 @@ export class LogFeed {
     else this.tell(watcher, recent, newest);
   }
 
-  /** Call when an entry is committed, before the participant forgets its intent. */
+  /** Call when an entry is committed, before the participant drops the transaction's intent. */
   onCommitted(entry: Entry): void {
     if (!this.isWatched) return;
     const intent = this.serving.participant.intentOf(entry);
@@ -112,14 +113,14 @@ export class LogFeed {
   tick(): void {
     const { host, watchers } = this;
     for (const { request, operation, after } of watchers.takeDue(host.now)) {
-      // Without the lease, another primary may have gone on.
+      // Without the lease, a newer primary may have committed further changes.
       if (this.serving.admission.mayAnswer(request)) this.answer(request, after, []);
       else host.requests.route(request, operation);
     }
     if (!watchers.any && host.now - this.askedMs > KEPT_MS) this.end();
   }
 
-  /** Requests that wait go to the next primary. */
+  /** Drops the kept changes, and routes waiting requests again, so they reach the next primary. */
   end(): void {
     this.askedMs = -Infinity;
     for (const { request, operation } of this.watchers.end())
@@ -134,8 +135,8 @@ export class LogFeed {
   }
 
   /**
-   * All changes after the present commit point have this version or a later one. Entries have
-   * growing versions, except that a transaction keeps the version of its vote or a later one.
+   * Lower bound of the versions of all changes after the commit point. Versions grow along the log,
+   * except that an unresolved transaction may commit with a version as low as that of its vote.
    */
   private get oldestOpen(): Version {
     const { version, commitPoint, prepared } = this.primary.state;
@@ -154,7 +155,7 @@ export class LogFeed {
   }
 }
 
-/** Returns the answer to a follow: the changes of `buckets` up to a position. */
+/** Returns the answer to a `follow` request: the changes of `buckets` up to a log position. */
 export function followed(
   host: Pick<Environment, 'self' | 'view'>,
   buckets: readonly BucketId[],

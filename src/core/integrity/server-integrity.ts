@@ -14,19 +14,22 @@ import { Scrub } from './scrub.js';
 interface IntegrityCallbacks extends RepairCallbacks {
   readonly primaryOf: Scrub['primaryOf'];
   causalRepair(): CausalRepair;
-  /** Returns the token of the asynchronous work that has begun last. */
+  /** Returns the token of the most recently started asynchronous task. Tokens increase. */
   lastToken(): number;
 }
 
-/** Reads and `Scrub` find damage, `Repair` replaces it, and `CopyRelease` keeps copies for that. */
+/**
+ * Handles damaged records. Reads and `Scrub` detect them, `Repair` replaces them, and `CopyRelease`
+ * keeps old copies of buckets while a repair may need them.
+ */
 export class ServerIntegrity implements Integrity {
   readonly scrub: Scrub;
   readonly repair: Repair;
   readonly release: CopyRelease;
   readonly copyCheck: CopyCheck;
-  /** True if operations wait whose damaged records are replaced already. */
+  /** True if parked operations can be retried, because their damaged records were replaced. */
   isRetryDue = false;
-  /** The last token before the records of each bucket were deleted here. */
+  /** For each bucket, the value of `lastToken` when its records were deleted on this server. */
   private readonly forgottenAt = new Map<BucketId, number>();
 
   constructor(
@@ -59,7 +62,7 @@ export class ServerIntegrity implements Integrity {
     return [...this.repair.alarmed, ...this.callbacks.causalRepair().alarmed];
   }
 
-  /** True while this server fetches damaged records, so that no other replica may go (M3). */
+  /** True while this server fetches damaged records, so no other replica may be removed (M3). */
   get isRepairing(): boolean {
     return this.repair.needsOthers || this.callbacks.causalRepair().needsOthers;
   }
@@ -70,7 +73,10 @@ export class ServerIntegrity implements Integrity {
     return new Damage(repair.onDamage(error), error.key);
   }
 
-  /** Notes the damage that a read has met, unless that copy was deleted since. Returns the last. */
+  /**
+   * Starts repairs for the damage that a read found, unless that copy was deleted since. Returns
+   * the last damage.
+   */
   noteAll(read: Completion): Damage {
     const errors = read.type === 'damaged' ? [read.error] : ('damage' in read && read.damage) || [];
     const present = errors.filter(({ bucket }) => read.token > (this.forgottenAt.get(bucket) ?? 0));

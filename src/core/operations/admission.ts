@@ -28,12 +28,15 @@ import { isOverdue, UpdateTurns } from './update-turns.js';
 import type { WaitingForCommit } from './waiting-for-commit.js';
 import { WritePauses } from './write-pauses.js';
 
-/** Bound of the uncommitted values that expires have logged again, because requests are small. */
+/**
+ * Limit on the bytes of uncommitted `expire` entries. An `expire` request is small, but logs the
+ * whole value again, so the limits on requests do not bound these.
+ */
 const KEPT_VALUE_BYTES = 8 * 1024 * 1024;
 const ENDS = wait('the bucket is moving to another replicated log');
 const { Arrival, Turn, Confirm, Open, Write, Ending, Lock, Pause, Resolved, Lease } = Gate;
 
-/** What the gates use of `Serving`. */
+/** The parts of `Serving` that the gates use. */
 interface AdmissionCallbacks {
   readonly participant: Participant;
   readonly ordered: OrderedSpaces;
@@ -46,9 +49,9 @@ interface AdmissionCallbacks {
 }
 
 /**
- * Decides whether the primary of a log carries out an operation now. `passes` lists the gates in
+ * Decides whether the primary of a log executes an operation now. `passes` lists the gates in
  * their order, and `TRAITS` says which of them a kind passes. A gate returns a verdict: proceed,
- * wait or refuse. Only `stop` parks or answers the operation. Code that carries out an operation
+ * wait or refuse. Only `stop` parks or answers the operation. Code that executes an operation
  * calls `passes` again if it needs more, such as the lease to report a failed condition.
  *
  * Example: a client sends `set(k)` as its request 7, while a transaction locks k.
@@ -68,9 +71,9 @@ interface AdmissionCallbacks {
 export class Admission implements Gates {
   readonly turns = new UpdateTurns();
   private readonly pauses = new WritePauses();
-  /** By request: the unresolved transactions that were logged before it arrived. */
+  /** For each request, the unresolved transactions that were logged before it arrived. */
   private readonly awaited = new Map<number, { sinceMs: number; names: readonly string[] }>();
-  /** Bytes of the entries of expires since all were committed, and the last of these entries. */
+  /** Bytes of `expire` entries logged since none was uncommitted, and the last one's sequence. */
   private readonly kept = { bytes: 0, last: 0 };
   /** True while a read waits for answers to beacons. */
   private isConfirming = false;
@@ -81,7 +84,7 @@ export class Admission implements Gates {
     private readonly host: HostWith<'requests' | 'peers' | 'parking' | 'quotas'>,
   ) {}
 
-  /** Like `passes`, with the gates of the kind. `space`: its ordered namespace, if it has one. */
+  /** Calls `passes` with the gates of the operation's kind. `space`: its ordered namespace. */
   admits(request: number, operation: Operation, space?: Space): boolean {
     const { gates } = TRAITS[operation.kind];
     // Transactions lock only hashed keys, and readers pause only those.
@@ -89,7 +92,10 @@ export class Admission implements Gates {
     return this.passes(own, request, operation, undefined, space);
   }
 
-  /** The chain. `??=` skips all gates after a stop. `key` replaces the keys of the operation. */
+  /**
+   * Runs the gates in order, and returns true if all let the operation proceed. `??=` skips the
+   * rest after the first stop. If `key` is set, it is checked instead of the operation's keys.
+   */
   passes(gates: number, request: number, operation: Operation, key?: Key, space?: Space): boolean {
     let verdict: Verdict = PROCEED;
     if (gates & Arrival) verdict ??= this.ready();
@@ -115,8 +121,8 @@ export class Admission implements Gates {
   }
 
   /**
-   * Parks or answers the operation. Unless it waits for a key, it loses its place in the queues of
-   * keys. That would hold up transactions, and so the end of the log that it may await.
+   * Parks or answers the operation. Unless it waits for a key, it leaves the keys' queues. There it
+   * would block transactions, and thus a split or merge of the log that it may be waiting for.
    */
   private stop(request: number, operation: Operation, stop: Stop): void {
     const { host, serving } = this;
@@ -135,14 +141,14 @@ export class Admission implements Gates {
     waiting.deleteOperation(request);
   }
 
-  /** A new primary first commits the entries that it inherited, and outwaits the former lease. */
+  /** A new primary first commits its inherited entries, and waits for the old lease to expire. */
   private ready(): Verdict {
     return this.primary.ready ? PROCEED : wait('a new primary is taking over');
   }
 
   /**
-   * Waits for rows from a slow disk, before any gate gives a turn or reserves space. A blind write
-   * waits here, too, because in the log it would delay the commit of all later ones.
+   * Waits for rows from a slow disk, before any gate grants a turn or reserves space. A write that
+   * reads nothing waits, too, because in the log it would delay the commit of all later ones.
    */
   private coldRows(operation: Operation, space?: Space): Verdict {
     const { store, fetches } = this.host;
@@ -178,20 +184,24 @@ export class Admission implements Gates {
     return isRead(kind) && last > 0 ? awaitCommit(last, 'again') : PROCEED;
   }
 
-  /** Updates that contend for a key read it one after the other: see `UpdateTurns`. */
+  /** Lets updates that contend for a key read it one after the other: see `UpdateTurns`. */
   private updateTurn(request: number, { key, isQueued, timeoutMs }: Operation): Verdict {
     const { host, turns } = this;
     if (!isQueued || isOverdue(host.now - host.parking.sinceMs(request), timeoutMs)) return PROCEED;
-    // First, or each transaction that locks the key would move the whole queue to another group.
+    // Checked before the lock. Otherwise each transaction that locks the key would move the whole
+    // queue to another group of parked operations.
     if (turns.isTaken(key))
       return wait('the update is queued behind other updates of the key', key, Code.Conflict);
-    // A get that waits after it has taken its turn would queue again.
+    // Checked before the turn is taken, because a get that waited afterwards would queue again.
     const verdict = this.lock(key) ?? this.lease(request);
     if (verdict === PROCEED) turns.take(key, host.now);
     return verdict;
   }
 
-  /** Waits for a round of beacons after the request's arrival. All reads of a tick share it. */
+  /**
+   * Waits until the replicas answer beacons sent after the request arrived, which proves that this
+   * server is still the primary (like Raft's ReadIndex). All reads of a tick share one round.
+   */
   private confirmation(request: number): Verdict {
     if (this.primary.confirmedMs > this.host.parking.sinceMs(request)) return PROCEED;
     this.isConfirming = true;
@@ -223,7 +233,7 @@ export class Admission implements Gates {
     if (first === 'resolved') {
       return { ...refuse(Code.AlreadyResolved, RESOLVED), version: clientSequence };
     }
-    // An abort proves nothing here: it may stand in for a decision that was lost.
+    // A recorded abort proves nothing here, because the real decision may have been lost.
     if ((first === 'new' || !first.committed) && this.mayPrecedeLoss(operation)) {
       return refuse(Code.StaleEpoch, firstEpoch > 0 ? BEFORE_LOSS : SOON_AFTER_LOSS);
     }
@@ -232,13 +242,13 @@ export class Admission implements Gates {
     return sequence === undefined ? PROCEED : awaitCommit(sequence, 'written');
   }
 
-  /** A new client needs a place in the table of results (R2). */
+  /** A new client needs a free slot in the table of request results (R2). */
   private clientIds({ client }: Operation): Verdict {
     const why = client === '' ? '' : this.serving.newClients.objection(client, this.host.now);
     return why === '' ? PROCEED : refuse(Code.Overloaded, why);
   }
 
-  /** Back-pressure on expires: see `KEPT_VALUE_BYTES`. */
+  /** Applies back-pressure to `expire` operations: see `KEPT_VALUE_BYTES`. */
   private keptValues(operation: Operation): Verdict {
     const { bytes, last } = this.kept;
     const isFull = bytes > KEPT_VALUE_BYTES && last > this.primary.state.commitPoint;
@@ -256,12 +266,15 @@ export class Admission implements Gates {
     return this.host.quotas.admit(request, operation);
   }
 
-  /** A log that is to be split or merged begins nothing that involves other logs. */
+  /** A log that is about to be split or merged starts no operation that involves other logs. */
   private endingLog(): Verdict {
     return this.primary.isEnding ? ENDS : PROCEED;
   }
 
-  /** Several keys also get a queue, so that later transactions do not take them in turn (T1). */
+  /**
+   * Waits while a transaction locks one of the keys. An operation on several keys also queues for
+   * them, so that later transactions cannot starve it by locking them alternately (T1).
+   */
   private locks(request: number, operation: Operation, only?: Key): Verdict {
     const { reads, writes, isQueued } = operation;
     if (only !== undefined || (reads ?? writes) === null) return this.lock(only ?? operation.key);
@@ -269,7 +282,7 @@ export class Admission implements Gates {
     const holdMs = reads?.holdMs ?? 0;
     let verdict: Verdict = PROCEED;
     for (const key of keys) {
-      // A getr pauses writes also while it waits.
+      // A `getr` pauses writes of its keys even while it waits.
       if (holdMs > 0) this.pauses.hold(key, this.host.now, holdMs);
       verdict ??= this.lock(key);
     }
@@ -296,8 +309,8 @@ export class Admission implements Gates {
   }
 
   /**
-   * A range waits for the transactions that were logged before it arrived, because its client may
-   * have their outcome. It does not wait for later ones, because there may always be some.
+   * A range read waits for the transactions that were logged before it arrived, because its client
+   * may already have seen their outcome. It does not wait for later ones, which could starve it.
    */
   private earlierTransactions(request: number): Verdict {
     const { intents } = this.primary.state;
@@ -326,7 +339,10 @@ export class Admission implements Gates {
     return this.pauses.on(key, this.host.now) || this.serving.replaced.delays(key);
   }
 
-  /** A repeat takes over the place of its earlier attempt, which is answered. */
+  /**
+   * Queues the operation for its keys. A retry replaces its earlier attempt in the queues, and that
+   * attempt is answered with "still queued".
+   */
   private enqueue(request: number, operation: Operation, keys: readonly Key[]): void {
     const { host, primary } = this;
     const { waiting } = this.serving.participant;
@@ -339,7 +355,7 @@ export class Admission implements Gates {
     host.requests.answer(earlier, stillQueued(host, primary.state.bucketOf(keys[0]!)));
   }
 
-  /** True if an attempt of the write may have reached this log before an accepted loss (D4). */
+  /** True if an earlier attempt may have been logged before an accepted data loss (D4). */
   private mayPrecedeLoss({ firstEpoch }: Operation): boolean {
     const { primary } = this;
     if (firstEpoch >= primary.founded) return false;
@@ -389,7 +405,7 @@ function hasEffect(write: Entry | DedupResult): boolean {
 
 function storesData(operation: Operation): boolean {
   const { kind, ordered, writes } = operation;
-  // An expire stores the value again, and a lease takes a row.
+  // An `expire` stores the value again, and granting a lease stores a row.
   if (kind === OperationKind.Expire || ordered?.type === 'grant') return true;
   const puts = ordered ? putsOf(ordered) : writes ? changesOf(operation) : [operation];
   return puts.some(({ value }) => value !== null);

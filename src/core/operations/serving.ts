@@ -33,12 +33,12 @@ import { WaitingForCommit } from './waiting-for-commit.js';
 
 const TOO_FEW = 'the write is logged, but on fewer replicas than it needs';
 
-/** A primary with the operations on its log. */
+/** A primary together with the `Serving` that handles the operations on its log. */
 export type ServedPrimary = Primary<Serving>;
 
 /**
- * One log at its primary: creates the entries, and answers the requests that wait for their commit.
- * An operation passes `Admission`, and then `HashedKeys` or `OrderedSpaces` carries it out.
+ * Serves one log at its primary: creates the entries, and answers the requests that wait for their
+ * commit. An operation passes `Admission`, and then `HashedKeys` or `OrderedSpaces` executes it.
  */
 export class Serving {
   readonly admission: Admission;
@@ -87,7 +87,7 @@ export class Serving {
     this.host.parking.retry(this.primary.state.id);
   }
 
-  /** `bucket`: the bucket of the operation. */
+  /** Admits and executes an operation on a key of `bucket`. */
   submit(request: number, operation: Operation, bucket: BucketId): void {
     const { admission, hashed, ordered } = this;
     if (isForOrdered(operation)) {
@@ -153,7 +153,7 @@ export class Serving {
     if (kind === EntryKind.Digest) this.host.integrity.onDigestEntry(this.primary.state, entry);
     this.hashed.onCommitted(entry);
     this.ordered.onCommitted(entry);
-    // Before the participant releases the keys, which lets the next update take its turn.
+    // Must run before the participant unlocks the keys, which lets the next update take its turn.
     const passed = this.admission.turns.any ? this.endTurns(entry) : null;
     this.participant.onCommitted(entry);
     this.coordinator.onCommitted(entry);
@@ -169,11 +169,11 @@ export class Serving {
     if (passed?.length) this.host.parking.retry(this.primary.state.id, passed);
     this.ordered.forget(entry);
     if (this.replaced.onCommitted(entry)) this.host.parking.retry(this.primary.state.id);
-    // Clients wait from the end of a log until the new ones begin.
+    // Does not wait for a tick, because clients are blocked until the successor logs start.
     if (this.primary.isEnding) this.endLog();
   }
 
-  /** Ends the turns of the keys that a committed entry has written. Returns these keys. */
+  /** Finishes the update turns of the keys that a committed entry wrote, and returns these keys. */
   private endTurns(entry: Entry): Key[] {
     if (entry.kind === EntryKind.Intent || entry.kind === EntryKind.Forget) return [];
     const intent = entry.kind === EntryKind.Resolve ? this.participant.intentOf(entry) : null;
@@ -183,8 +183,8 @@ export class Serving {
   }
 
   /**
-   * Answers a write whose entry is on every replica of the set. If these are fewer than a write
-   * needs, the client gets no success before more replicas have it (D2).
+   * Answers a write whose entry is on every in-sync replica. If there are fewer of them than a
+   * write needs, the client gets no success until more replicas have the entry (D2).
    */
   private answerWritten(request: number, operation: Operation, entry: Entry): void {
     const { host, primary } = this;
@@ -217,7 +217,7 @@ export class Serving {
   }
 
   tick(): void {
-    // Before leases end: a renewal that waits here came in time.
+    // Runs before leases expire, because a renewal that is parked here arrived in time.
     this.admission.tick();
     this.records.expiry.keepPace(() => this.records.sweep());
     this.hashed.clears.tick();
@@ -228,7 +228,7 @@ export class Serving {
     if (this.primary.isEnding) this.endLog();
   }
 
-  /** Returns the shares of this log that are nearly used up. Some have tags for their users. */
+  /** Returns this log's per-user shares that are nearly exhausted. Some name users by a tag. */
   nearlyFull(): Usage[] {
     return this.primary.state.dedup.owners.nearlyFull();
   }
@@ -256,7 +256,7 @@ export class Serving {
     this.note(EntryKind.End);
   }
 
-  /** Ends the role. Waiting requests go to the new primary, which has the outcome (D4). */
+  /** Steps down. Waiting requests are routed to the new primary, which has their outcome (D4). */
   end(): void {
     for (const { request, operation } of this.waits.drain())
       this.host.requests.reroute(request, operation);

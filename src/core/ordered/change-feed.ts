@@ -25,16 +25,16 @@ import { bytesOfChange, changeIn, type Watcher, Watchers } from '../watches/watc
 
 type ChangesRequest = Extract<OrderedRequest, { type: 'changes' }>;
 
-/** Memory of a replaced version beside keys and values. */
+/** Estimated memory of a cached previous version, excluding its keys and values. */
 const VERSION_BYTES = 600;
-/** Stands for a replaced version that is compacted, or for which the answer has no room. */
+/** Placeholder for a previous version that is compacted, or does not fit into the answer. */
 const UNKNOWN = { value: null, created: 0, modified: 0, writes: 0, lease: 0 } as const;
 
-/** The transactions of the ordered namespaces of a log, for their watchers (W1). */
+/** Serves the committed transactions of a log's ordered namespaces to their watchers (W1). */
 export class ChangeFeed {
   private readonly watchers: Watchers;
   private readonly lagging: LaggingWatchers;
-  /** What the versions replaced that were sent lately, so that their watchers share it. */
+  /** Cache from a recently sent version to the one that it replaced, shared by all watchers. */
   private readonly replaced: CachedMap<KeyVersion, KeptVersion>;
 
   constructor(
@@ -62,7 +62,7 @@ export class ChangeFeed {
     const change = deleted === undefined ? listed : { ...listed, deleted };
     this.watchers.onCommitted(prefix, change, (watcher, own) => {
       const { request, space, operation } = watcher;
-      // Another primary may have continued from here.
+      // Without the lease, a newer primary may have committed further changes.
       if (!this.log.mayAnswer(request)) {
         this.host.requests.route(request, operation);
         return;
@@ -102,7 +102,7 @@ export class ChangeFeed {
 
   /**
    * Returns the revision after which a watcher needs the history. That is later than its position
-   * if the removed transactions are known not to have changed its keys.
+   * if the compacted transactions are known not to have changed its keys.
    */
   private startOf(space: Space, { range, after }: ChangesRequest): Revision {
     const { compacted } = this.spaces.rows.stateOf(space, true);
@@ -115,7 +115,8 @@ export class ChangeFeed {
     const state = this.spaces.rows.stateOf(space, true);
     const { revision, gaps } = state;
     const start = this.startOf(space, asked);
-    // Such a watcher has seen transactions of a lost cluster that its backup lacks.
+    // A position inside a gap means that the watcher has seen transactions which were lost when the
+    // cluster was restored from a backup.
     const isLost = gaps.some(({ after, end }) => start > after && start < end - 1);
     if (isLost || start < watchableAfter(state)) {
       const oldest = readableFrom(state, start);
@@ -139,7 +140,7 @@ export class ChangeFeed {
     else this.search({ ...watcher, after: first - 1 }, revision);
   }
 
-  /** Lets a watcher wait that has seen the newest transaction, unless it has no time left. */
+  /** Parks a watcher that is up to date, or reports progress if its wait has expired. */
   private wait(watcher: Watcher, newest: Revision): void {
     if (this.host.now < watcher.untilMs) this.watchers.add(watcher, newest);
     else this.spaces.answer(watcher.request, watcher.space, answerAt(newest));
@@ -158,8 +159,8 @@ export class ChangeFeed {
   }
 
   /**
-   * Adds the versions that the transaction replaced, if the watcher wants them. The end of a lease
-   * may delete more than an answer can have; the client reads the rest itself.
+   * Adds the previous versions to a change, if the watcher wants them. An expiring lease may delete
+   * more values than fit into an answer; the client then reads the rest itself.
    */
   private shownTo({ space, wantsPrevious }: Watcher, change: Change): Change {
     if (!wantsPrevious) return change;
@@ -204,8 +205,8 @@ export class ChangeFeed {
   }
 
   /**
-   * Answers with the changes of the watched keys, or waits for the first one. A large answer ends
-   * early, but never within a transaction.
+   * Answers with the changes of the watched keys, or waits for the first one. A large answer is
+   * truncated, but never within a transaction.
    */
   private tell(watcher: Watcher, changes: Iterable<Change>, newest: Revision): void {
     const { request, space, range, within } = watcher;

@@ -24,9 +24,9 @@ import type { SpaceWriter } from './space-writer.js';
 const NO_BYTES = new Uint8Array(0);
 
 /**
- * Reads and writes of single keys, with the same operations as in other namespaces. They are the
- * most frequent requests, so they are spared the form of a transaction. The version of a value is
- * the revision that wrote it.
+ * Reads and writes of single keys in an ordered namespace. They are the most frequent requests, so
+ * they take a fast path instead of being converted to transactions. The version of a value is the
+ * revision that wrote it.
  */
 export class KeyOperations {
   constructor(
@@ -47,7 +47,7 @@ export class KeyOperations {
     }
     const { lease } = version;
     const ttlMs = lease === 0 ? 0 : this.leases.timeLeft(space, lease);
-    // `timeLeft` may read the store, which ends the validity of a value.
+    // Peeks again, because `timeLeft` may read the store, which invalidates a peeked value.
     const valid = lease === 0 ? version : this.spaces.rows.peek(space, key, true)!;
     const value = operation.keysOnly ? NO_BYTES : valid.value;
     const result = Result.read(this.host, space.bucket, value, version.modified);
@@ -56,7 +56,7 @@ export class KeyOperations {
     this.host.requests.answer(request, result);
   }
 
-  /** Carries out a set or a delete. */
+  /** Executes a set or a delete. */
   write(request: number, operation: Operation, space: Space): void {
     const { host, log, spaces } = this;
     const key = keyWithin(space.prefix, operation.key);
@@ -76,7 +76,7 @@ export class KeyOperations {
       this.refuse(request, operation, space, current.version);
       return;
     }
-    // A delete of an absent key is logged, too, so that no late copy deletes a later value (D4).
+    // A delete of an absent key is logged, too, so that no retry deletes a later value (D4).
     const isSet = operation.kind === OperationKind.Set;
     const value = isSet ? (operation.value ?? NO_BYTES) : null;
     const entry =
@@ -93,14 +93,14 @@ export class KeyOperations {
     log.awaits(entry.sequence, request, operation, 'written');
   }
 
-  /** Replaces `IfMissing` by the condition that it amounts to for the present rows. */
+  /** Resolves `IfMissing`: no condition if the value is lost, otherwise `IfAbsent`. */
   private conditionOf({ condition }: Operation, space: Space, key: Key): ConditionKind {
     if (condition !== ConditionKind.IfMissing) return condition;
     const { rows } = this.spaces;
     const { apartBytes = 0, revision = 0 } = rows.formerOf(space, newestRow(key)) ?? {};
     if (apartBytes === 0) return ConditionKind.IfAbsent;
     if (rows.isLost(space, valueRow(key, revision))) return ConditionKind.None;
-    // Throws if the large value is damaged, which a condition does not read.
+    // Throws if the large value is damaged. The condition alone would not read the value.
     rows.newest(space, valueRow(key, revision));
     return ConditionKind.IfAbsent;
   }
@@ -161,8 +161,8 @@ export class KeyOperations {
 }
 
 /**
- * Returns the version that a write makes as transaction `modified`. `value`: null deletes the key.
- * `before`: null if the history has no version of it.
+ * Returns the version that a write creates at revision `modified`. A null `value` deletes the key.
+ * `before` is the previous version, or null if the history has none.
  */
 export function versionAfter(
   before: Pick<Former, 'created' | 'writes'> | null,

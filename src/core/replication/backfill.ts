@@ -13,24 +13,24 @@ import type { ReplicaState } from './replica-state.js';
 import type { LogHostWith } from './replication-context.js';
 import { LEARNED_AT_ONCE, applyCommitted } from './secondary.js';
 
-/** Pages that one donor sends before the next one has its turn. */
+/** Pages fetched from one donor (an in-sync replica that serves a copy) before the next is used. */
 const PAGES_IN_TURN = 32;
-/** After this number of failed requests in a row, each log of a pass continues by itself. */
+/** After this many consecutive failed requests, a pass is split into one pass for each log. */
 const MOST_FAILURES = 6;
 /**
- * A request may grow to this multiple of a chunk, as far as its pages would still arrive within
- * this time. All passes share that limit, 8 MiB by default. It is divided into `pages`, as far
- * as these then have from one to `ofPage` chunks.
+ * Limits of a request's size. It grows to at most `most` chunks (8 MiB by default, shared by all
+ * passes), as long as its pages arrive within `withinMs`. It is answered in about `pages` pages,
+ * each of 1 to `ofPage` chunks.
  */
 const GROWTH = { most: 32, pages: 4, ofPage: 4, withinMs: 100 } as const;
 /** Longest wait for the pages of a request, ms. Committed entries wait in memory meanwhile. */
 const MOST_PATIENCE_MS = 10_000;
-/** Received bytes that are written back together. At twice as many, the passes wait. */
+/** Received bytes that are flushed to disk together. At twice this amount, the passes pause. */
 const WRITE_BACK_BYTES = 4 * 1024 * 1024;
-/** Memory that a record takes until it is written back, beside its key and value. */
+/** Memory of a received record until it is flushed, excluding its key and value. */
 const RECORD_BYTES = 32;
 
-/** A replica that is not in sync, and should be. */
+/** A learner's replica: it is not in sync yet, and catches up. */
 export interface Learning {
   readonly state: ReplicaState;
   readonly learner: CatchUpReceiver;
@@ -44,33 +44,36 @@ interface Pending {
   readonly positions: readonly CopyPosition[];
   /** Number of hashes in the request. */
   readonly hashes: number;
-  /** Pages that wait for an earlier one, by their start. */
+  /** Pages that arrived out of order, by their start key. */
   readonly ahead: Map<Key, CopyPage>;
   /** Number of pages that may still arrive. */
   left: number;
 }
 
-/** One walk in key order over logs of one pool with the same replicas and the same cursor. */
+/** One scan in key order that copies several logs with the same pool, replicas and cursor. */
 class Pass {
-  /** `ReplicaState.life` of each part. A later snapshot ends the pass. */
+  /** `ReplicaState.life` of each log. A later snapshot changes it, which aborts the pass. */
   readonly lives: readonly number[];
   readonly byBucket = new Map<BucketId, ReplicaState>();
   /**
-   * The records that were here from the cursor up to `end`; null until they are read. Entries may
-   * have changed them since, which at worst makes a donor send a record that is here already.
+   * Keys and hashes of the local records from the cursor up to `end`; null until they are read.
+   * Entries may have changed them since, which at worst makes a donor send a record needlessly.
    */
   own: { keys: Key[]; hashes: number[]; readonly end: Key } | null = null;
   pending: Pending | null = null;
-  /** The end of the last page until the cursor is there, and the records that its donor lacked. */
+  /**
+   * The end key of the last page, and the records that were damaged on its donor. Null once the
+   * cursor has moved to that key.
+   */
   reached: { readonly end: Key; damage: readonly DamagedBucket[] } | null = null;
   waitsForDisk = false;
-  /** Selects the donor. */
+  /** Round-robin index of the current donor. */
   turn = 0;
   pages = 0;
   failures = 0;
   /** No request is sent before this time, monotonic ms. */
   retryMs = -Infinity;
-  /** Time to wait for a page, if it exceeds the usual one. */
+  /** Timeout for a page, ms, if it exceeds `resendMs`. */
   patienceMs = 0;
   /** Factor for the size of the next request. */
   growth = 1;
@@ -96,22 +99,24 @@ class Pass {
 }
 
 /**
- * Brings the records of this server's partial copies up to date, for a join and a return alike
- * (M1; docs/decisions/0039). The learner follows the live log, and meanwhile fetches pages in key
- * order from any in-sync replica. It sends the hashes of its own records, and gets the difference.
- * The donor answers a request with several pages, so that both servers work at the same time.
+ * Brings the records of this server's partial copies up to date, both when it joins and when it
+ * returns (M1; docs/decisions/0039). The learner follows the live log, and meanwhile fetches pages
+ * in key order from any in-sync replica, the donor. It sends the hashes of its own records, and
+ * gets the difference. The donor answers a request with several pages, so both servers work in
+ * parallel.
  *
- * Invariant: each record before `ReplicaState.cursor` is as the log had it at the learner's commit
- * point or later. A page keeps that, because the donor has applied at least as much as the learner,
- * which applies nothing until the last page. An entry keeps it, because it states effects. So the
- * copy is exact once the cursor is at the end and the learner has caught up with the log.
+ * Invariant: each record before `ReplicaState.cursor` is at least as new as the learner's commit
+ * point. A page preserves this, because the donor has applied at least as much as the learner,
+ * which applies nothing until the last page. An entry preserves it, because it contains results,
+ * not computations. So the copy is exact once the cursor is at the end and the learner has caught
+ * up.
  *
  * A record that is damaged on the donor is stored as damaged. The cursor passes it only after
- * `Repair` has fetched it, or has asked all replicas, because these may then delete theirs (M2).
+ * `Repair` has fetched it or has tried all replicas, because these may then delete theirs (M2).
  */
 export class Backfill {
   private readonly passes = new Set<Pass>();
-  /** Since when partial copies wait for others to share a pass with, monotonic ms. */
+  /** Since when partial copies have waited for other logs to share a pass with, monotonic ms. */
   private gatheredMs = Infinity;
   private unwrittenBytes = 0;
   private isWriting = false;
@@ -121,7 +126,7 @@ export class Backfill {
       'peers' | 'integrity' | 'replicas' | 'running' | 'causal' | 'throttle'
     >,
     private readonly learning: ReadonlySet<Learning>,
-    /** Returns a number that no client can predict, and no other start of this server draws. */
+    /** Returns a random number that clients cannot predict, and that differs after each restart. */
     private readonly draw: () => number,
     private readonly onCopied: (state: ReplicaState) => void,
   ) {}
@@ -149,7 +154,7 @@ export class Backfill {
     if (this.lacksSpace(pass)) return this.release(pass);
     const { pending, first } = pass;
     const { ahead } = pending;
-    // A repeated request is answered twice, perhaps with other bounds, so pages go by their start.
+    // A resent request is answered twice, perhaps with other bounds, so match pages by start key.
     const isDue = page.start === first.cursor;
     if (isDue || (page.start > first.cursor! && ahead.size + 1 < pending.left)) {
       ahead.set(page.start, page);
@@ -181,7 +186,7 @@ export class Backfill {
     this.moveCursor(pass);
   }
 
-  /** Begins passes for the partial copies that have none. */
+  /** Starts passes for the partial copies that have none. */
   private gather(): void {
     const { now, settings } = this.host;
     const taken = new Set(Array.from(this.passes).flatMap(({ parts }) => parts));
@@ -197,7 +202,7 @@ export class Backfill {
     for (const parts of groups.values()) this.passes.add(new Pass(parts, this.draw()));
   }
 
-  /** Equal for logs that a donor can read together. */
+  /** Returns a grouping key that is equal for logs that one donor can read together. */
   private sourceOf(state: ReplicaState): string {
     const row = this.rowOf(state);
     const kind = `${this.isMove(state)}/${isNewTo(row, this.host.self)}`;
@@ -205,8 +210,8 @@ export class Backfill {
   }
 
   /**
-   * Ends a pass that no longer fits its logs, and then returns false. The end is final, because the
-   * caller drops its step, and a later view may make the logs fit again.
+   * Returns false, and aborts the pass, if it no longer matches its logs. It must be aborted: the
+   * caller skips a step, so the pass could not resume if a later view made the logs match again.
    */
   private continues(pass: Pass): boolean {
     if (!this.passes.has(pass)) return false;
@@ -237,7 +242,10 @@ export class Backfill {
     }
   }
 
-  /** New copies leave the last space to clients (M4), and drop the pages that are in flight. */
+  /**
+   * True if the disk is nearly full and the copy is new. It then pauses and drops the pages in
+   * flight, to leave the remaining space to clients (M4).
+   */
   private lacksSpace(pass: Pass): boolean {
     return this.host.diskSpace.isTight && isNewTo(this.rowOf(pass.first), this.host.self);
   }
@@ -259,7 +267,7 @@ export class Backfill {
     host.outbox.scan(token, { buckets: Array.from(pass.byBucket.keys()), ...range, ...limits });
   }
 
-  /** Requests the next pages. Returns false if there is no donor, or if entries must go first. */
+  /** Requests the next pages. False without a donor, or until committed entries are applied. */
   private request(pass: Pass): boolean {
     const { host } = this;
     const states = pass.parts.map(({ state }) => state);
@@ -319,10 +327,11 @@ export class Backfill {
     const kept = own!.keys.filter((key, at) => matches[at] === 1 && isBefore(key, end));
     const isWanted = (key: Key): boolean =>
       key >= start && isBefore(key, end) && byBucket.has(first.bucketInPool(key));
-    // A record whose key is damaged is missing under its real one, which another donor may have.
+    // A record with a corrupt key is missing under its real key, which another donor may have.
     if (page.damaged.some(({ key }) => !isWanted(key)) && this.donorsOf(pass).length > 1)
       return false;
-    // Another donor may have the record, or the fingerprint that proves the own one.
+    // Before a damage mark replaces a local record, try the other donors. One may have the record,
+    // or a fingerprint that proves the local one intact.
     const wouldReplace = (mark: StoredRecord): boolean =>
       own!.keys.includes(mark.key) && !this.hasOwn(pass, mark);
     if (pass.failures < this.donorsOf(pass).length - 1 && page.damaged.some(wouldReplace)) {
@@ -357,7 +366,7 @@ export class Backfill {
     for (const mark of damaged) {
       const { key } = mark;
       const bucket = first.bucketInPool(key);
-      // A key that does not belong here is damaged itself, and names no record.
+      // A key outside this page or these buckets is itself corrupt, and is ignored.
       if (!byBucket.has(bucket) || key < first.cursor! || !isBefore(key, end)) continue;
       gone.delete(key);
       if (this.hasOwn(pass, mark)) continue;
@@ -371,7 +380,7 @@ export class Backfill {
     if (end === own.end) pass.own = null;
     for (const { state, learner } of pass.parts) {
       learner.pages += 1;
-      // After a crash, the count still includes what came since the last checkpoint (V4).
+      // Persisted now, so that a crash does not lose the count since the last checkpoint (V4).
       if (bytes > 0) outbox.persist({ type: 'received', log: state.id, ...state.received });
     }
     pass.failures = 0;
@@ -384,7 +393,7 @@ export class Backfill {
     this.writeBack();
   }
 
-  /** Moves the cursor to the end of the last page, unless records of it are being repaired. */
+  /** Moves the cursor to the end of the last page, unless its records are being repaired. */
   private moveCursor(pass: Pass): void {
     const { reached } = pass;
     if (reached === null) return;
@@ -413,7 +422,7 @@ export class Backfill {
     host.outbox.writeBack(token);
   }
 
-  /** Declares the copies complete when their records are durable, because no log has these. */
+  /** Marks the copies as complete once their records are flushed, as no log could replay them. */
   private finish(pass: Pass): void {
     const { host } = this;
     pass.waitsForDisk = true;
@@ -430,7 +439,7 @@ export class Backfill {
     host.outbox.writeBack(token);
   }
 
-  /** Turns to the next donor, and pauses when all have failed. */
+  /** Switches to the next donor, and backs off when all donors have failed. */
   private fail(pass: Pass): void {
     const { now, settings } = this.host;
     this.release(pass);
@@ -448,7 +457,7 @@ export class Backfill {
     this.passes.delete(pass);
   }
 
-  /** Ends the wait for pages. */
+  /** Stops waiting for pages, so that committed entries can be applied again. */
   private release(pass: Pass): void {
     pass.pending = null;
     for (const { state } of pass.parts) {

@@ -19,22 +19,22 @@ import { rowOf } from '../view/log-layout.js';
 import { isHeldBack, isMoveTo } from '../view/slow-members.js';
 import { isUp, movesWait } from '../view/view.js';
 
-/** A learner this close to the end of the log begins to count for commits. */
+/** Commits start to wait for a learner once it is within this many entries of the log's end. */
 const NEAR_ENTRIES = 256;
 const LOG_READ_BYTES = 1024 * 1024;
 /** The log is read for a learner only while fewer bytes than this are unacknowledged. */
 const LOG_AHEAD_BYTES = 2 * LOG_READ_BYTES;
 const CHUNK_ATTEMPTS = 5;
 /**
- * A chunk or a part of the log is resent after this multiple of `resendMs`. A busy server needs
- * time for it, and only a broken link loses one.
+ * A snapshot chunk or a batch of entries is resent after this multiple of `resendMs`. A busy server
+ * needs time to process it, and only a broken connection loses it.
  */
 const CHUNK_PATIENCE = 4;
 const PROBE_DOUBLINGS = 4;
 /** A learner is probed again after this multiple of `resendMs` without a report of progress. */
 const PROGRESS_PATIENCE = 16;
 
-/** The primary, as far as its catch-up uses it. */
+/** The parts of `Primary` that the catch-up uses. */
 interface FollowerSender {
   readonly state: ReplicaState;
   readonly ballot: Ballot;
@@ -52,15 +52,15 @@ interface FollowerSender {
 }
 
 /**
- * The sending end of a catch-up. The primary probes what a learner holds. Then it sends log entries
- * if the log still has them, else a snapshot of the state beside the records, and the log from
- * there on. After a snapshot the learner fetches the records by itself (`backfill.ts`).
+ * The primary's side of a learner's catch-up. The primary probes what the learner holds. Then it
+ * sends log entries if the log still has them. Otherwise it sends a snapshot of the state without
+ * the records, and the log from there on; the learner fetches the records itself (`backfill.ts`).
  *
- * A learner counts for commits from *before* it is proposed to the view leader, so that no entry
- * can be committed without a replica that the view leader may already rely on.
+ * A learner is *counted* (commits wait for it) before it is proposed to the view leader, so that no
+ * entry can be committed without a replica that the view leader may already rely on.
  */
 export class CatchUpSender {
-  /** For each read of the log that is under way, the first entries that were committed since. */
+  /** For each log read in progress, the first entries that were committed since it started. */
   private readonly tails = new Set<{ readonly entries: Entry[]; bytes: number }>();
 
   constructor(
@@ -77,12 +77,12 @@ export class CatchUpSender {
     follower.match = 0;
     follower.isComplete = false;
     follower.sentMs = -Infinity;
-    // A learner that is down would keep a permit from other transfers.
+    // A learner that is down gets no permit, because it would block other transfers.
     if (!isUp(host.view, follower.ordinal) || this.snapshotWaits(follower)) return;
     follower.needsSpace &&= host.diskSpace.isClosed(follower.ordinal);
     if (primary.isEnding || follower.needsSpace) return;
     follower.permit = host.throttle.begin();
-    // Commits wait for a counted learner, and other catch-ups may hold all permits.
+    // A counted learner proceeds without a permit, because commits wait for it.
     if (!follower.permit && !follower.counted) return;
     follower.needsSnapshot = false;
     follower.probes += 1;
@@ -95,8 +95,8 @@ export class CatchUpSender {
   }
 
   /**
-   * True if the learner's disk takes the entries, which the caller then sends. For a counted
-   * learner, the writes themselves are refused instead.
+   * True if the learner's disk has space for the entries, which the caller then sends. Always true
+   * for a counted learner, because writes are refused when its disk is full.
    */
   fits({ counted, ordinal }: FollowerProgress, run: EntryRun): boolean {
     const { diskSpace } = this.host;
@@ -118,8 +118,8 @@ export class CatchUpSender {
     const { state } = this.primary;
     const { commitPoint } = state;
     follower.copyMs = this.host.now;
-    // A proposed learner has every committed entry. Commits must not wait for any other one,
-    // because its snapshot would wait for the view leader (V3).
+    // A learner that lacks committed entries cannot have been proposed. Commits stop waiting for
+    // it, because they would stall while its snapshot waits for the view leader (V3).
     const isBehind = message.last < commitPoint || message.last === 0;
     if (isBehind && follower.mayBeProposed && follower.proposedMs === -Infinity) {
       follower.mayBeProposed = false;
@@ -144,7 +144,7 @@ export class CatchUpSender {
     this.advance(follower);
   }
 
-  /** Continues the catch-up of a follower that is not at the live end of the log. */
+  /** Continues the catch-up of a follower that still lacks committed entries. */
   advance(follower: FollowerProgress): void {
     const { primary } = this;
     if (follower.mode === 'replicate') {
@@ -164,15 +164,16 @@ export class CatchUpSender {
       primary.tryCommit();
       return;
     }
-    // Reading continues before the acknowledgement, because a log that grows during each round trip
-    // would otherwise stay ahead of the learner forever.
+    // Reads ahead without waiting for the acknowledgement, because a log that grows during each
+    // round trip would otherwise stay ahead of the learner forever.
     const { windowBytes } = this.host.settings;
     if (follower.unacknowledged < Math.min(LOG_AHEAD_BYTES, windowBytes)) this.readLog(follower);
   }
 
   /**
-   * Call before entries up to `end` are committed, and so leave the memory. A learner that got only
-   * what was read would never reach the end of a log that commits during each read.
+   * Call before entries up to `end` are committed and dropped from memory. Keeps them for the log
+   * reads in progress; otherwise a learner would never catch up with a log that commits during
+   * each.
    */
   beforeCommit(end: Sequence): void {
     if (this.tails.size === 0) return;
@@ -217,19 +218,23 @@ export class CatchUpSender {
     this.advance(follower);
   }
 
-  /** Counts learners that are close to the end of the log, and proposes those that are in sync. */
+  /**
+   * Makes commits wait for learners that are nearly caught up, and proposes those that are in sync
+   * to the view leader.
+   */
   propose(): void {
     const { primary, host } = this;
     const { state } = primary;
     if (!primary.ready || primary.isEnding) return;
     for (const follower of primary.followers.values()) {
       if (!follower.learner || follower.mode !== 'replicate' || !follower.isComplete) continue;
-      // Only one that is up in this view: a restarted primary finds the view and counts it again.
+      // It must be up in this view, because a restarted primary counts only such learners again.
       if (!isUp(host.view, follower.ordinal)) continue;
       if (!follower.counted) {
         if (this.wouldEndWrites(follower) || this.isOnProbation(follower)) continue;
         if (this.moveWaits(follower.ordinal)) continue;
-        // A learner with a long round trip is never near a busy log, but it has no backlog either.
+        // A learner with a long round trip always trails a busy log, so it also qualifies once it
+        // has acknowledged its backlog.
         const hasBacklog = follower.match < follower.liveFrom;
         if (hasBacklog && state.last - follower.match > NEAR_ENTRIES) continue;
         follower.counted = true;
@@ -241,7 +246,7 @@ export class CatchUpSender {
       assert(state.proposedIn === primary.epoch, 'a proposal follows a committed Propose entry');
       follower.proposedMs = host.now;
       const { ordinal, causalSent, copy } = follower;
-      // The learner has compared its count with the donor's for each page.
+      // Sent and taken are equal: the learner checked its count against the donor's for each page.
       const records = copy!.records + causalSent.records;
       const { epoch } = primary;
       host.outbox.toLeader(
@@ -257,7 +262,7 @@ export class CatchUpSender {
     }
   }
 
-  /** True when the learner has the causal records of all buckets. Counts those that it has. */
+  /** True when the learner has the causal records of all buckets. Also updates `causalSent`. */
   private hasCausalStores(follower: FollowerProgress): boolean {
     const { host } = this;
     const { buckets } = this.primary.state;
@@ -268,7 +273,10 @@ export class CatchUpSender {
     return ready.length === buckets.length;
   }
 
-  /** Logs a Propose entry and returns true once it is committed, so a restart knows of it. */
+  /**
+   * Logs a Propose entry and returns true once it is committed. From that entry a restarted primary
+   * learns that learners may have been proposed.
+   */
   private mayPropose(): boolean {
     const { state, epoch, serving } = this.primary;
     if (state.proposedIn === epoch) return true;
@@ -289,7 +297,7 @@ export class CatchUpSender {
     this.propose();
   }
 
-  /** True when counting the learner, whose disk is full, would needlessly stop writes. */
+  /** True if waiting for the learner, whose disk is full, would needlessly stop writes. */
   private wouldEndWrites({ ordinal }: FollowerProgress): boolean {
     const { diskSpace, view } = this.host;
     if (!diskSpace.isFull(ordinal)) return false;
@@ -323,9 +331,9 @@ export class CatchUpSender {
   }
 
   /**
-   * Probes a silent learner again, at growing intervals. It holds no permit in between. Only
-   * progress resets the interval: each probe voids the transfer number of the former answer, so a
-   * learner that answers later than the interval would never accept a snapshot.
+   * Probes an unresponsive learner again with exponential backoff, and frees its permit meanwhile.
+   * Only progress resets the backoff. Each probe invalidates the previous answer's transfer number,
+   * so a learner that answers more slowly than the interval would never accept a snapshot.
    */
   private probeAgain(follower: FollowerProgress): void {
     this.freePermit(follower);
@@ -343,7 +351,7 @@ export class CatchUpSender {
   private retryLog(follower: FollowerProgress): void {
     const { now, settings } = this.host;
     if (follower.match + 1 >= follower.next) this.advance(follower);
-    // Sent entries may be lost; probing again cannot be wrong.
+    // The entries may have been lost. Probing again is always safe.
     else if (now - follower.sentMs >= CHUNK_PATIENCE * settings.resendMs) this.probe(follower);
   }
 
@@ -369,7 +377,7 @@ export class CatchUpSender {
       }
       if (isUnchecked || entries === null) {
         const { snapshotUnder } = follower;
-        // Each transfer number serves once, so a new one is needed.
+        // A transfer number is valid for one snapshot. A probe gets a new one from the learner.
         if (snapshotUnder === 0) this.probe(follower);
         else this.beginSnapshot(follower, snapshotUnder);
         return;
@@ -385,11 +393,11 @@ export class CatchUpSender {
     else host.outbox.readLog(token, primary.state.id, next, LOG_READ_BYTES);
   }
 
-  /** Returns false if the entries do not fit. The catch-up then waits for free space. */
+  /** Returns false if the learner's disk has no space. The catch-up then waits for free space. */
   private sendCommitted(follower: FollowerProgress, entries: Entry[]): boolean {
     const run = EntryRun.of(entries);
     const fits = this.fits(follower, run);
-    // Without the commit point, the learner could not truncate its log beyond its last entries.
+    // Sends at least the commit point, which the learner needs in order to truncate its log.
     this.primary.sendEntries(follower, fits ? run : null, false);
     follower.needsSpace = !fits;
     if (!fits) this.probe(follower);
@@ -426,8 +434,8 @@ export class CatchUpSender {
   }
 
   /**
-   * Requests a new bucket epoch before a snapshot voids a copy that the view leader may rely on.
-   * Either the learner turns out to be admitted, or every proposal is void.
+   * Requests a new bucket epoch before a snapshot discards a copy that the view leader may rely on.
+   * The new view either shows that the learner was admitted, or invalidates all earlier proposals.
    */
   private renew(follower: FollowerProgress): void {
     const { host, primary } = this;

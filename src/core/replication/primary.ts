@@ -34,17 +34,20 @@ import { type LogRow, isUp, learnersOf, type Seal } from '../view/view.js';
 const MESSAGE_ENTRIES = 1024;
 const MESSAGE_BYTES = 1024 * 1024;
 const RESEND_CAP_MS = 2000;
-/** Most running time that the clock of the log loses when all replicas stop, ms. */
+/**
+ * Interval of entries that only record the log's clock, ms. The clock loses at most this much time
+ * when all replicas stop.
+ */
 const TIME_EVERY_MS = 5000;
-/** A gap reported within this time after a rewind belongs to a message sent before it. */
+/** A gap reported within this time after a rewind, ms, is ignored: an older message caused it. */
 const GAP_PAUSE_MS = 20;
 /** Writes resume after this time if the view leader has not taken a down replica out (V3). */
 const SHRINK_WAIT_MS = 3 * SETTLE_MS;
 
 /**
  * The primary of one log. It orders the entries, prepares them on every replica, and commits what
- * all have made durable (PacificA §2.3). With a new ballot it first commits the entries that were
- * prepared before: every follower takes over its log and cuts what goes beyond (§2.4).
+ * all have made durable (PacificA §2.3). With a new ballot (like a Raft term) it first commits the
+ * inherited entries: every follower adopts its log, and truncates what goes beyond it (§2.4).
  */
 export class Primary<Operations extends LogOperations = LogOperations> {
   ballot: Ballot;
@@ -60,24 +63,27 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   private takeover: TakeoverWait | null;
   /** Last entry that was given to the outbox. */
   private persisted: Sequence;
-  /** Runs given to the outbox in this flush. The followers get the same objects. */
+  /** Runs (batches of entries) given to the outbox in this flush. The followers share them. */
   private fresh: readonly EntryRun[] = [];
-  /** Last entry for which a report of durability was requested. */
+  /** Last entry for which a `logged` notification was requested. */
   private logged: Sequence;
-  /** Bucket epoch in which a former incarnation may have proposed learners, or 0. */
+  /** Bucket epoch in which this server may have proposed learners before its restart, or 0. */
   private readonly resumedEpoch: Epoch;
   /** The entry whose commit is being timed, or 0, and when it was logged. */
   private timed: Sequence = 0;
   private timedMs = 0;
-  /** Since when the set is about to fall below its floor, monotonic ms; null if it is not. */
+  /**
+   * Since when too few replicas are up to meet the floor (the minimum for writes), monotonic ms;
+   * null while there are enough.
+   */
   private shrinkingMs: number | null = null;
-  /** The last consecutive empty entries, and the sequence of the newest one. */
+  /** The newest run of entries that only record the clock, and its last sequence. For `seal`. */
   private lastEmpties: Pick<Seal, 'last' | 'empties'> = { last: 0, empties: [] };
   private begun = false;
   private isOver = false;
-  /** True while the role gets ticks. `Replicas` sets it. */
+  /** True while this primary receives ticks. `Replicas` sets it. */
   awake = false;
-  /** True while nothing is committed, because a snapshot is taken. `LogSnapshots` sets it. */
+  /** True while commits are paused for a backup's snapshot. `LogSnapshots` sets it. */
   isPaused = false;
 
   constructor(
@@ -114,7 +120,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.begun;
   }
 
-  /** True while the primary may answer reads without asking the other replicas (D1). */
+  /** True while the primary may answer reads without contacting the other replicas (D1). */
   get holdsLease(): boolean {
     if (!this.begun) return false;
     const { lease, now, view } = this.host;
@@ -127,8 +133,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * Every counted replica has answered a beacon that was sent at this time or later, in a view no
-   * newer than ours. So no other primary had begun then. -Infinity if there is no such time.
+   * The latest time at which this server was provably still the primary, or -Infinity. Every
+   * counted replica has answered a beacon sent at or after this time, in a view no newer than ours.
    */
   get confirmedMs(): number {
     if (!this.begun) return -Infinity;
@@ -155,7 +161,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.row.replicas.length >= this.row.floor;
   }
 
-  /** Why a replica that commits wait for has no space for more data, or ''. */
+  /** The reason why writes are refused because a counted replica's disk is full, or ''. */
   get lackOfSpace(): string {
     const { diskSpace, self } = this.host;
     if (!diskSpace.isAnyFull) return '';
@@ -169,14 +175,14 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return lack === '' || writes.every(({ value }) => value === null) ? '' : lack;
   }
 
-  /** True when there are enough replicas and the log takes entries. */
+  /** True when there are enough replicas and the log accepts entries. */
   get writable(): boolean {
     return this.hasEnough && !this.isClosed && !this.isShrinkingWithin(SHRINK_WAIT_MS);
   }
 
   /**
-   * True while the set is about to fall below its floor, and its logs may still differ. No write
-   * is logged meanwhile, so a replica that stops cleanly leaves with a complete copy.
+   * True while the replica set is about to fall below its floor, and the replicas' logs may still
+   * differ. No write is logged meanwhile, so a replica that stops cleanly has a complete copy.
    */
   get isSettling(): boolean {
     if (!this.isShrinkingWithin(SETTLE_MS)) return false;
@@ -189,7 +195,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.shrinkingMs !== null && this.host.now - this.shrinkingMs < ms;
   }
 
-  /** Returns the end of the log. The caller must end the role. */
+  /** Returns the seal, which records the log's last entry. The caller must then step down. */
   seal(mates: readonly Ordinal[]): Seal {
     assert(this.begun, 'a log is sealed only when no former primary can hold a lease');
     const { id: log, last, newestBallot: ballot } = this.state;
@@ -200,12 +206,15 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.lastEmpties.last === this.state.last ? this.lastEmpties.empties : [];
   }
 
-  /** True when the log is to end. It takes no new distributed commits. */
+  /** True when the log is about to be split or merged. It accepts no new two-phase commits. */
   get isEnding(): boolean {
     return follows(this.row, this.row.log);
   }
 
-  /** True when writes are refused, too: no transaction is left to resolve before the end. */
+  /**
+   * True when the log is about to be split or merged and has no transaction left to resolve. It
+   * then refuses all writes.
+   */
   get isClosed(): boolean {
     return this.isEnding && (this.state.ended || this.host.replicas.mayEnd(this.row));
   }
@@ -214,7 +223,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.row.epoch;
   }
 
-  /** See `LogRow`. */
+  /** See `LogRow.founded`. */
   get founded(): Epoch {
     return this.row.founded;
   }
@@ -249,10 +258,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.confirmDurable();
   }
 
-  /** Ends the role, because another server is primary or this one left the bucket. */
+  /** Steps down, because another server is the primary or this one left the replica set. */
   end(): void {
     this.persistAppended();
-    // Only with the commit point can a learner trust its End entry, and continue in the new logs.
+    // A learner can continue in the successor logs only if it knows that End is committed.
     for (const one of this.live) if (one.learner && this.state.hasEnded) this.sendCommit(one);
     this.isOver = true;
     this.begun = false;
@@ -261,10 +270,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * Logs the first entry of this ballot and returns its sequence. If the bucket begins again, empty
-   * or from an older copy (D6), the entry skips all versions that the lost log may have assigned.
-   * Otherwise a condition on one of them could be met by a later value. It also records that
-   * results of requests are lost.
+   * Logs the first entry of this ballot and returns its sequence. If the log restarts after a data
+   * loss, empty or from an older copy (D6), the entry skips all versions that the lost log may have
+   * assigned. Otherwise a condition on one of them could be met by a later value. The entry also
+   * records that request results were lost.
    */
   private logBegin(): Sequence {
     const { state, row } = this;
@@ -278,7 +287,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return state.last;
   }
 
-  /** Call after each view, also if the row is the same. */
+  /** Call after each view, even if this log's row has not changed. */
   onView(): void {
     const { view, now } = this.host;
     const isShrinking = fallsBelowFloor(this.row, (server) => isUp(view, server));
@@ -286,7 +295,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.raiseVersion();
   }
 
-  /** Skips the versions that a lost log or the cluster of a backup may have assigned (D6, B1). */
+  /** Skips the versions that a lost log or a backed-up cluster may have assigned (D6, B1). */
   private raiseVersion(): void {
     const { versionFloor = 0 } = this.host.view.parameters;
     if (this.state.version < versionFloor) this.logTime(versionFloor);
@@ -304,8 +313,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * Logs the clock, unless a recent entry has it. Call while leases wait to end. Below the floor
-   * none ends, and the entry would make the copies of the former replicas incomplete.
+   * Logs the clock, unless a recent entry has it. Call while leases are waiting to expire. With too
+   * few replicas no lease expires, and the entry would make the stopped replicas' copies
+   * incomplete.
    */
   keepTime(): void {
     if (this.writable && this.clockMs - this.state.clockMs >= TIME_EVERY_MS) this.logTime();
@@ -335,7 +345,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return runs;
   }
 
-  /** Ends a batch: sends new entries to the followers and requests a report of durability. */
+  /** Finishes a batch: persists new entries, sends them, and requests a `logged` notification. */
   flush(): void {
     this.fresh = this.persistAppended();
     assert(this.persisted === this.state.last, 'a primary never cuts its own log');
@@ -368,7 +378,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       follower.sentMs = this.host.now;
     }
     this.catchUp.advance(follower);
-    // Entries may have waited for room in the window.
+    // Entries may have waited for space in the flow-control window.
     if (follower.next <= this.state.last) this.host.replicas.markDirty(this);
     this.tryCommit();
   }
@@ -379,7 +389,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     switch (message.reason) {
       case RefusedBecause.Stale:
       case RefusedBecause.Ended:
-        // Our view is the older one, and beacons bring the newer one; or the role is about to end.
+        // Either our view is stale and beacons bring the newer one, or we are about to step down.
         return;
       case RefusedBecause.Behind:
         // The follower keeps the message until it has adopted the view.
@@ -391,10 +401,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     }
   }
 
-  /** Entries after `have` were lost on the way. A secondary has all committed entries. */
+  /** Resends the entries after `have`, which were lost. A secondary lacks no committed entry. */
   private onGap(follower: FollowerProgress, have: Sequence): void {
     if (follower.mode !== 'replicate' && follower.mode !== 'log') return;
-    // The follower refuses each message after a lost one. One rewind answers all refusals.
+    // The follower refuses every message after a lost one, so one rewind covers all refusals.
     const { now } = this.host;
     if (now - follower.rewoundMs < GAP_PAUSE_MS) return;
     follower.rewoundMs = now;
@@ -467,7 +477,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.beginWhenReady();
   }
 
-  /** `sendCommit`: the commit point, which usually travels with entries, may be sent alone. */
+  /** `sendCommit`: also sends the commit point, which is usually piggybacked on entries. */
   tick(sendCommit: boolean): void {
     const { now } = this.host;
     for (const follower of this.followers.values()) {
@@ -480,8 +490,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
+   * Whether this primary can do without ticks:
+   * - none: it needs ticks
    * - quiet: ticks have no effect until a message, an operation or a view arrives
-   * - queued: the same, except that a learner waits to be caught up or admitted
+   * - queued: like quiet, except that a learner waits to be caught up or admitted
    */
   get rest(): 'none' | 'queued' | 'quiet' {
     return this.serving.quiet ? this.restOfLog : 'none';
@@ -512,7 +524,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       if (follower.unacknowledged >= this.host.settings.windowBytes) return;
       const { next } = follower;
       const run = this.fresh.find(({ first }) => first === next) ?? this.runFrom(next);
-      // While the log takes only deletes, they free the disk of a learner, too.
+      // While the log accepts only deletes, they are sent even to a full learner, to free space.
       if (!follower.counted && this.lackOfSpace === '' && !this.catchUp.fits(follower, run)) return;
       this.sendEntries(follower, run, run.last === state.last);
     }
@@ -554,8 +566,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * A late acknowledgement is requested by a prepare without entries. If entries were lost, the
-   * follower reports a gap, and only then are they sent again. A busy one gets no copies.
+   * If an acknowledgement is overdue, sends a prepare without entries. Entries are resent only if
+   * the follower then reports a gap, so a follower that is merely busy gets no duplicates.
    */
   private resend(follower: FollowerProgress, now: number): void {
     if (follower.mode !== 'replicate') return;
@@ -578,7 +590,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     assert(row.replicas[0] === host.self, 'only the first replica of a set leads');
     const wanted = new Map<Ordinal, boolean>();
     for (const ordinal of row.replicas) if (ordinal !== host.self) wanted.set(ordinal, false);
-    // A log that ends begins no catch-up, but its learners follow it to the end (M1).
+    // Before a split or merge no catch-up starts, but caught-up learners follow up to End (M1).
     const learners = learnersOf(row).filter((learner) => {
       return !this.isEnding || live.some(({ ordinal }) => ordinal === learner);
     });
@@ -621,7 +633,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.serving.begin();
   }
 
-  /** Requests a `logged` message for the time when all entries given to the outbox are durable. */
+  /** Requests a `logged` message once all entries given to the outbox are durable. */
   private confirmDurable(): void {
     const { state, host, ballot, persisted } = this;
     if (this.logged >= persisted) return;

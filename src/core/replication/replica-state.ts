@@ -47,10 +47,10 @@ import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
 /** How keys are spread over the buckets of a pool. */
 export type KeySpace = Parameters<typeof bucketInPool>[1];
 
-/** What is computed from the records of a namespace, and kept up to date with its writes. */
+/** In-memory state that is computed from a namespace's records, and updated by its writes. */
 export interface DerivedState {
   onApplied(write: EntryWrite): void;
-  /** Called when the records have changed in another way. */
+  /** Invalidates the state. Called when the records have changed without `onApplied`. */
   drop(): void;
 }
 
@@ -72,15 +72,15 @@ function decisionKey(entry: Entry): string {
  * do with it.
  */
 export class ReplicaState {
-  /** Highest ballot that this replica has accepted. Messages with an older one are refused (V1). */
+  /** Highest ballot (like a Raft term) accepted here. Older ones are refused (V1). */
   promised: Ballot = 0;
   /** Ballot of the last prepare that continued this log. A probe alone raises only `promised`. */
   followed: Ballot = 0;
   /** Entries up to this sequence equal those of the primary with the ballot `promised`. */
   matched: Sequence = 0;
   /**
-   * True once this process has compared its log with the other replicas. Before that the replica
-   * neither leads nor acknowledges, because its disk may be an old copy, or have lost entries.
+   * True once this process has compared its log with the other replicas. Until then the replica
+   * neither leads nor acknowledges, because its disk may be an old copy, or may have lost entries.
    */
   verified = false;
   /** On a secondary: entries up to this sequence are committed, and the next tick applies them. */
@@ -93,12 +93,12 @@ export class ReplicaState {
    */
   blurredUpTo: Sequence = 0;
   private readonly list = new PreparedEntries(0);
-  /** Runs that follow `list`, not decoded yet. Most entries are read only when they commit. */
+  /** Batches of entries that follow `list`, not decoded yet. Most are decoded only at commit. */
   private runs: EntryRun[] = [];
   private highest: Version = 0;
-  /** See `ReplicaMeta`. */
+  /** See `ReplicaMeta.life`. */
   life = 0;
-  /** See `ReplicaMeta`. */
+  /** See `ReplicaMeta.expiresInDefault`. */
   expiresInDefault = false;
   /** Clock of the log at the commit point, ms. */
   private committedMs = 0;
@@ -111,7 +111,7 @@ export class ReplicaState {
    * Digest entries of the log are kept here, too.
    */
   readonly decisions = new Map<string, Entry>();
-  /** See `ReplicaMeta`. */
+  /** See `ReplicaMeta.origins`. */
   origins: readonly Origin[] = [];
   /**
    * True when the records are exactly those that the log produces. A backfill may bring newer ones,
@@ -120,21 +120,21 @@ export class ReplicaState {
   exact = true;
   /** The records from this key on may be missing or outdated; null if the copy is complete. */
   cursor: Key | null = null;
-  /** What donors have sent since the replica was last in sync, repeats included. */
+  /** What backfills have received since the replica was last in sync, including duplicates. */
   received = { records: 0, bytes: 0 };
   /** True while no entry is applied, because a requested page could overwrite its effects. */
   awaitsPage = false;
-  /** Entries up to this sequence wait for no fetch of their rows: see `fetchAhead`. */
+  /** Entries up to this sequence need no further prefetch of their rows: see `fetchAhead`. */
   fetchedUpTo: Sequence = 0;
   isFetching = false;
-  /** The keys that entries have written since a repair has set it; null after a snapshot. */
+  /** Keys written since a repair started to track them; null if none does, or after a snapshot. */
   written: Set<Key> | null = null;
-  /** Changed since the last checkpoint. */
+  /** True if the state has changed since the last checkpoint. */
   dirty = false;
   /** A damaged record to which an entry could not be applied, until it is reported. */
   damage: DamagedBucket | null = null;
 
-  /** By the prefix of an ordered namespace. */
+  /** The derived state of each ordered namespace, by its key prefix. */
   readonly derived = new Map<Key, DerivedState>();
 
   /** Version that the last applied set replaced. */
@@ -169,7 +169,7 @@ export class ReplicaState {
     return store.get(this.bucketOf(key), key);
   }
 
-  /** Returns a record for its version and expiry time. It is only valid until the next write. */
+  /** Returns a record for reading its version and expiry time. It is valid until the next write. */
   headOf(key: Key, store: StateStore): StoredRecord | undefined {
     return store.peek(this.bucketOf(key), key, true);
   }
@@ -222,7 +222,7 @@ export class ReplicaState {
     return this.decisions.has(END);
   }
 
-  /** Commits all prepared entries. Only for a log that has ended on every replica. */
+  /** Commits all prepared entries. Call only if every replica has the End entry. */
   commitAll(store: StateStore): void {
     while (this.commitPoint < this.last) this.commitNext(store);
   }
@@ -262,7 +262,7 @@ export class ReplicaState {
     return this.last === 0;
   }
 
-  /** True until the backfill has ended. The replica follows the log, but counts as no copy. */
+  /** True until the backfill has finished. The replica follows the log, but is no full copy. */
   get isPartial(): boolean {
     return this.cursor !== null;
   }
@@ -280,7 +280,7 @@ export class ReplicaState {
     return this.prepared.get(sequence)?.ballot;
   }
 
-  /** Ballot of the last entry. Two copies with the same one at the same sequence are equal. */
+  /** Ballot of the last entry. Logs with the same ballot at the same sequence are equal. */
   get newestBallot(): Ballot {
     return this.ballotAt(this.last) ?? this.commitBallot;
   }
@@ -383,7 +383,7 @@ export class ReplicaState {
     }
   }
 
-  /** Returns the version that the record replaces. */
+  /** Stores the record, and returns the version that it replaces. */
   private put(store: RecordWriter, bucket: BucketId, record: StoredRecord): Version {
     if (expiryOf(record) > 0 && !isNamed(record.key)) this.expiresInDefault = true;
     return store.put(bucket, record);
@@ -422,9 +422,10 @@ export class ReplicaState {
   }
 
   /**
-   * Applies a decision or a resolve. `source` has the members and their writes. All logs record the
-   * same commit, so that it is one when they are joined. Only the coordinator records a refusal,
-   * because a participant cannot tell it from a member that continues in another group.
+   * Applies a decision or a resolve entry. `source` has the group's transactions and their writes.
+   * All logs record the same result for a commit, so their tables agree when the logs are merged.
+   * Only the coordinator records a refusal, because a participant cannot distinguish it from a
+   * transaction that continues in another group.
    */
   private applyGroup(outcome: Entry, source: Entry, store: RecordWriter): void {
     const { writes = [], participants = [] } = source.transaction ?? {};
@@ -464,7 +465,8 @@ export class ReplicaState {
       if (!(error instanceof DamagedBucket)) throw error;
       this.derivedOf(write.key)?.drop();
       this.damage = error;
-      // The block lacks this transaction now, so a copy with its fingerprint does not repair it.
+      // The history block now lacks this transaction. It is marked without a fingerprint, because a
+      // copy that matches the old fingerprint would not repair it.
       if (error.key !== undefined && isBlock(error.key)) store.put(bucket, damageMark(error.key));
     }
   }
@@ -486,7 +488,7 @@ export class ReplicaState {
     return this.derived.size > 0 && isOrdered(key) ? this.derived.get(placedPart(key)) : undefined;
   }
 
-  /** Default: that of all namespaces. */
+  /** Drops the derived state of one namespace, or by default of all. */
   dropDerived(only?: Key): void {
     for (const [prefix, derived] of this.derived) {
       if ((only ?? prefix) === prefix && this.derived.delete(prefix)) derived.drop();
@@ -557,7 +559,7 @@ export class ReplicaState {
     this.dirty = true;
   }
 
-  /** Drops the entries after `sequence`. */
+  /** Truncates the prepared entries after `sequence`. */
   cutAfter(sequence: Sequence): void {
     this.prepared.cutAfter(sequence);
     this.fetchedUpTo = Math.min(this.fetchedUpTo, sequence);

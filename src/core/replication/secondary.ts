@@ -52,9 +52,9 @@ export function onPrepare(
 }
 
 /**
- * Acknowledges the entries when they are durable (D2). Duplicates wait for the same flush. A
- * learner with a backlog acknowledges only what it has applied, which is back-pressure. A replica
- * whose fetches fall behind holds back, too.
+ * Acknowledges the entries once they are durable (D2). Duplicates wait for the same flush. For
+ * back-pressure, a learner with a backlog acknowledges only what it has applied, and a replica
+ * acknowledges at most `MOST_UNFETCHED` entries whose rows it has not prefetched.
  */
 export function acknowledge(
   state: ReplicaState,
@@ -71,7 +71,7 @@ export function acknowledge(
   host.outbox.sendAfter(primary, new PrepareAck(id, promised, upTo, commitPoint));
 }
 
-/** True if a learner could apply more entries than it does in one step. */
+/** True if a learner has more committed entries to apply than fit into one step. */
 export function hasBacklog(state: ReplicaState): boolean {
   return !state.awaitsPage && state.knownCommitted - state.commitPoint > LEARNED_AT_ONCE;
 }
@@ -93,7 +93,7 @@ export const APPLIED_AT_ONCE = 4096;
 /** Entries that a learner applies in one step. With cold caches, each may take 1 ms. */
 export const LEARNED_AT_ONCE = 256;
 
-/** Entries that a replica acknowledges before it has fetched their rows. */
+/** Most entries that a replica acknowledges before it has prefetched their rows. */
 const MOST_UNFETCHED = 256;
 
 /** Like `applyCommitted`, but stops at an entry that would wait for the disk. */
@@ -130,7 +130,7 @@ function follows(state: ReplicaState, message: Prepare): boolean {
   return state.ballotAt(message.previousSequence) === message.previousBallot;
 }
 
-/** Appends what is missing of a run that continues the log, and cuts what differs from it. */
+/** Appends and persists the entries of a run that are missing here. Truncates conflicting ones. */
 export function logRun(state: ReplicaState, run: EntryRun, host: Environment): void {
   const { id, commitPoint } = state;
   let logged: EntryRun | null = run;
@@ -150,7 +150,7 @@ function appendMissing(state: ReplicaState, run: EntryRun): EntryRun | null {
     const held = state.prepared.get(entry.sequence);
     if (held !== undefined) {
       if (held.ballot === entry.ballot) continue;
-      // An entry of another history was never committed, or an in-sync primary would have it.
+      // A conflicting entry was never committed, or the primary would have it.
       state.cutAfter(entry.sequence - 1);
     }
     state.append(entry);
@@ -160,8 +160,8 @@ function appendMissing(state: ReplicaState, run: EntryRun): EntryRun | null {
 }
 
 /**
- * Cuts what a former primary left beyond the end of the new primary's log. Entries with the ballot
- * of this message stay, because they are newer than the message, which was delayed.
+ * Truncates entries of a former primary beyond the end of the new primary's log. Entries with this
+ * message's ballot stay, because then the message was delayed and they are newer than it.
  */
 function settle(state: ReplicaState, end: Sequence, message: Prepare, host: Environment): void {
   const next = state.prepared.get(end + 1);

@@ -1,32 +1,33 @@
 import { ChangePhase, type View, type ViewParameters } from '../view/view.js';
 import { CommitLatency } from './commit-latency.js';
 
-/** A burst, and a chunk, may have the bytes that the rate allows in this time, s. */
+/** A burst or a chunk has at most the bytes that the rate allows in this time, s. */
 const BURST_S = 0.02;
-/** The pages of one request may have the bytes that the rate allows in this time, s. */
+/** The pages of one request have at most the bytes that the rate allows in this time, s. */
 const REQUEST_S = 0.05;
 /** Smallest and largest chunk of a move, as multiples of the `chunkBytes` setting. */
 const CHUNK = { least: 0.25, most: 4 } as const;
 /**
- * Bytes per second of a move without a fixed limit. It begins with `least`, and only overload takes
- * it below that: until the move ends, a lost replica is missing.
+ * Bounds of the adaptive rate of a move, bytes per second. It starts at `least`. Only overload
+ * lowers it further, because a lost replica stays missing until the move finishes.
  */
 const RATE = { overloaded: 8 * 2 ** 20, least: 24 * 2 ** 20, most: 2 ** 31 } as const;
-/** Without a fixed limit, each record counts as this many bytes more, which is its CPU time. */
+/** With the adaptive rate, each record is charged this many extra bytes for its CPU time. */
 const RECORD_BYTES = 768;
-/** The rate is judged at this interval, ms. */
+/** The rate is adjusted at this interval, ms. */
 const JUDGE_MS = 200;
 /** Factors by which the rate changes at one interval. */
 const FASTER = 1.25;
 const SLOWER = 0.6;
 
 /**
- * Limits concurrent catch-ups, and what this server fetches per second, so that copying does not
- * slow clients.
+ * Limits concurrent catch-ups, and the bytes that this server fetches per second, so that copying
+ * does not slow clients.
  *
- * Without a fixed limit the rate follows the commits of this server and of the primaries that it
- * follows: it grows while they are on time, and falls when they are late (congestion control by
- * delay, as in LEDBAT, RFC 6817; the increase is a factor, since rates differ by a thousand).
+ * Without a configured limit, the rate adapts to the commit latency of this server and of the
+ * primaries that it follows: it grows while commits are fast, and falls when they are slow. This is
+ * delay-based congestion control, as in LEDBAT (RFC 6817), but the increase is multiplicative,
+ * because rates differ by a factor of 1,000.
  */
 export class TransferThrottle {
   private transfers = 0;
@@ -34,11 +35,11 @@ export class TransferThrottle {
   private rate: number = RATE.least;
   private tickMs: number;
   private judgedMs: number;
-  /** True when a primary has reported late commits since the rate was last judged. */
+  /** True if a primary has reported slow commits since the rate was last adjusted. */
   private isLate = false;
-  /** True when load has delayed this server or a replica of its logs since then. */
+  /** True if load has delayed this server or a replica of its logs since the last adjustment. */
   private isOverloaded = false;
-  /** True when the budget was used up since then. */
+  /** True if the budget was exhausted since the last adjustment. */
   private isBinding = false;
   readonly commits = new CommitLatency();
 
@@ -93,12 +94,12 @@ export class TransferThrottle {
     this.budget -= bytes + (rebalanceRateBytes === 0 ? RECORD_BYTES * records : 0);
   }
 
-  /** Call when a beacon reports late commits. */
+  /** Call when a beacon reports slow commits. */
   onLate(): void {
     this.isLate = true;
   }
 
-  /** Call when load delays a server for a good part of `slowAfterMs`. */
+  /** Call when load delays a server for a large fraction of `slowAfterMs`. */
   onOverload(): void {
     this.isOverloaded = true;
   }

@@ -13,32 +13,33 @@ import { type ResourceBounds, Shares, type Usage } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
 import { bytesOfRanges } from '../records/range-lists.js';
 
-/** Memory of an operation, and of each further key or step, beside keys and values. */
+/** Estimated memory of an operation, and of each further key or step, without keys and values. */
 const OPERATION_BYTES = 1024;
 const PART_BYTES = 256;
 /** Memory of a watched range. Its keys count three times, because the index has copies. */
 const RANGE_BYTES = 1024;
-/** Renewals may exceed the share by this, so that a backlog of their user expires no lease. */
+/** Lease renewals may exceed their user's share by this, so that a backlog expires no lease. */
 const RENEWAL_BYTES = 4 * 1024 * 1024;
-/** An operation that stays open for this time, ms, was dropped, as after a damaged record. */
+/** An operation still open after this time, ms, was dropped, for example after a damaged read. */
 const ABANDONED_MS = 2 * LIMITS.timeoutMs;
 
 /**
- * Counts each operation for its user from its arrival to its answer (R2). So one bound covers all
- * places where it may wait: for a key, a commit, a lease, the disk, another server or a change.
+ * Charges the memory of each operation to its user, from its arrival to its answer (R2). So one
+ * limit covers everything that it may wait for: a key, a commit, a lease, the disk, another server
+ * or a change.
  */
 export class OpenOperations {
   private readonly open = new WindowMap<Operation>();
-  /** Apart from `open`, because one old entry there would send all later ones to its slow map. */
+  /** Watches are separate, as one old entry in `open` would force later ones into its slow map. */
   private readonly watching = new Map<number, Operation>();
   private readonly operations: Shares;
-  /** Watches wait for long, so they must not take the room of other operations. */
+  /** Watches wait for a long time, so they have a budget separate from other operations. */
   private readonly watches: Shares;
-  /** Writes since the disk fell behind. The busiest user is refused first. */
+  /** Bytes of the writes admitted since the disk fell behind. The busiest user is refused first. */
   private readonly reserve: Shares;
   private wasDiskBehind = false;
   private lastRequest = 0;
-  /** The last request that had arrived at a time. */
+  /** The newest request at time `atMs`. Requests up to it are abandoned `ABANDONED_MS` later. */
   private mark = { request: 0, atMs: -Infinity };
 
   constructor(bounds: ResourceBounds) {
@@ -55,7 +56,7 @@ export class OpenOperations {
     const spareBytes = operation.ordered?.type === 'renew' ? RENEWAL_BYTES : 0;
     if (!shares.hasCapacity(identity, -spareBytes)) return shares.refusal(identity);
     const bytes = memoryOf(operation);
-    // Reads add nothing to what waits for the disk.
+    // Only writes are charged, because reads add nothing to the disk's backlog.
     if (isDiskBehind && isWrite(operation)) {
       if (!this.reserve.hasCapacity(identity)) return this.reserve.refusal(identity);
       this.reserve.add(identity, bytes);
@@ -71,7 +72,7 @@ export class OpenOperations {
     return this.open.get(request) ?? this.watching.get(request);
   }
 
-  /** Returns a copy, so that the caller may answer them. */
+  /** Returns a copy of the open requests, so that the caller may answer them while it iterates. */
   all(): (readonly [request: number, operation: Operation])[] {
     return [...this.open.entries(), ...this.watching].toSorted(([one], [other]) => one - other);
   }
@@ -85,7 +86,7 @@ export class OpenOperations {
     shares.add(operation.identity, -memoryOf(operation));
   }
 
-  /** Returns the requests that were never answered. They would reduce a share for ever. */
+  /** Returns the requests that were never answered. They would hold their memory share forever. */
   abandoned(now: number): number[] {
     const { request: last, atMs } = this.mark;
     if (now - atMs < ABANDONED_MS) return [];

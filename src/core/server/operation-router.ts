@@ -38,7 +38,7 @@ export class OperationRouter {
     private readonly parts: Parts,
   ) {}
 
-  /** Throws DamagedBucket. */
+  /** Validates the operation, and serves, parks or forwards it. Throws DamagedBucket. */
   route(request: number, operation: Operation): void {
     const { host } = this;
     const { causal, multiReads, history, snapshots, primaryOf } = this.parts;
@@ -56,7 +56,7 @@ export class OperationRouter {
       return;
     }
     if (operation.identity !== '') {
-      // `Revocations` has answered it while it waited.
+      // `Revocations` has already refused the request while it was parked.
       if (request >= 0 && !host.requests.isOpen(request)) return;
       const why = accessObjection(operation, host.view);
       if (why !== null) {
@@ -92,17 +92,18 @@ export class OperationRouter {
   }
 
   /**
-   * True for one lease after a client first named an epoch that this server lacks. After that the
-   * present view serves, because the view leader may have died before any server received it (V3).
+   * True for one lease period after a client first named an epoch that this server lacks. After
+   * that the current view is used, because the view leader may have crashed before it sent the new
+   * one (V3).
    */
   private mayComeSoon(): boolean {
     const { now, view } = this.host;
-    // Not the client's epoch, which may be invented and never come.
+    // Waits for the next epoch, not for the client's, which may be forged and never come.
     if (this.awaited.epoch <= view.epoch) this.awaited = { epoch: view.epoch + 1, sinceMs: now };
     return now - this.awaited.sinceMs < view.parameters.leaseMs;
   }
 
-  /** True if rows may have vanished here from a bucket that the operation reads. */
+  /** True if this server may have lost rows of a bucket that the operation reads. */
   private mayLackRows(operation: Operation, bucket: BucketId, row: LogRow): boolean {
     const { repair } = this.parts;
     return !repair.isIdle && repair.mayLackRows(isOfLog(operation.kind) ? row.buckets : [bucket]);
@@ -126,7 +127,10 @@ export class OperationRouter {
   }
 }
 
-/** True when the caller relies on buckets of the view's log that this former log lacks. */
+/**
+ * True if the operation needs all buckets of the view's log, but the log that still runs here
+ * (before a merge) has only some of them.
+ */
 function needsMore(kind: OperationKind, row: LogRow, { state }: ServedPrimary): boolean {
   if (kind !== OperationKind.GetR && !isOfBucket(kind)) return false;
   return !row.buckets.every((bucket) => hasBucket(state.buckets, bucket));

@@ -4,7 +4,7 @@ import { isWrite, type Operation } from '../common/operation.js';
 import type { Code } from '../common/codes.js';
 import { getOrAdd } from '../common/get-or-add.js';
 
-/** An operation that waits for a change, and the refusal that it gets if none comes. */
+/** A waiting operation, and the refusal that it gets at its deadline. */
 interface Parked {
   readonly request: number;
   readonly operation: Operation;
@@ -26,19 +26,19 @@ type Groups = Map<string, Parked[]>;
  * take quadratic time.
  */
 export class ParkedOperations {
-  /** Place → key, or undefined if they wait for no key → groups by reason. */
+  /** Log or bucket → awaited key (undefined if there is none) → groups by reason. */
   private readonly byPlace = new Map<PlaceId, Map<Key | undefined, Groups>>();
   /** Time when each request first waited. It stays when an operation is submitted again. */
   private readonly since = new Map<number, number>();
 
   constructor(
     private readonly host: HostWith<'requests'>,
-    /** Called when a request is removed, because its repeat continues the wait. */
+    /** Called when a request is removed, because a retry of it has taken over its place. */
     private readonly onRemoved: (at: PlaceId) => void = () => undefined,
   ) {}
 
   /**
-   * Keeps an operation until `retry`, or refuses it with `code` at its deadline. `key` is set if it
+   * Parks an operation until `retry`, or refuses it with `code` at its deadline. `key` is set if it
    * waits for a key.
    */
   add(

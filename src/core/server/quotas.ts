@@ -16,11 +16,11 @@ import { type Obstacle, PROCEED, refuse, wait } from '../protocol/verdict.js';
 
 /** Interval at which a server reports all its sizes, until they are acknowledged, ms. */
 const REPORT_MS = 500;
-/** Least time between two reports, for each receiver, ms. */
+/** Minimum time between two reports, ms, multiplied by the number of servers. */
 const PAUSE_MS = 0.1;
 /** Longest time that writes wait for the first report of a log, ms. */
 const FIRST_REPORT_MS = 2 * REPORT_MS;
-/** Part of a quota that may be in flight however little is free, and that may be unreported. */
+/** Fraction of a quota that may always be in flight, and that may remain unreported. */
 const SLACK = 0.01;
 /** Estimate of what the store adds to a key and its value. */
 const RECORD_BYTES = 48;
@@ -34,7 +34,7 @@ class Quota {
   own: readonly LogRow[] = [];
   /** Number of servers that accept writes. */
   writers = 1;
-  /** Size in the whole cluster, and in the own logs; both are out of date if `isStale`. */
+  /** Size in the whole cluster, and in the `own` logs. Both are out of date if `isStale`. */
   bytes = 0;
   ownBytes = 0;
   isStale = true;
@@ -46,16 +46,16 @@ class Quota {
   /** True while writes wait. Later ones queue behind them. */
   hasQueue = false;
 
-  /** `awaitedMs`: until then writes wait for logs without a report, monotonic ms. */
+  /** `awaitedMs`: until this time, writes wait for logs that have not reported, monotonic ms. */
   constructor(public awaitedMs: number) {}
 
-  /** An ordered namespace has each value in its history, too. */
+  /** Number of times that a value is stored: 2 in an ordered namespace, because of its history. */
   get copies(): number {
     return this.namespace.history === undefined ? 1 : 2;
   }
 }
 
-/** The part of `Quota.inFlightBytes` that a request or an entry has. */
+/** The part of `Quota.inFlightBytes` that one request or entry has reserved. */
 interface Reservation {
   readonly quota: Quota;
   readonly bytes: number;
@@ -71,15 +71,15 @@ export class Quotas {
   private all = new Map<number, Quota>();
   private readonly sizes = new ReportedSizes();
   private readonly reservations = new Map<number | Entry, Reservation>();
-  /** Quotas whose own size may have changed since they were last checked for a report. */
+  /** Quotas whose local size may have changed since `flush` last checked them. */
   private readonly written = new Set<Quota>();
   private hasQueues = false;
-  /** Times of the last report of all sizes, and of any, monotonic ms. */
+  /** Times of the last full report, and of the last report of any kind, monotonic ms. */
   private allReportedMs = -Infinity;
   private reportedMs = -Infinity;
-  /** The last report of all sizes, as a text; null if a view or another report came after it. */
+  /** The last full report as JSON; null if a view or a partial report came after it. */
   private reported: string | null = null;
-  /** Servers that may lack that report, and the time from which an acknowledgement counts. */
+  /** Servers that may lack the last full report, and from when their acknowledgement is valid. */
   private readonly awaited = new Map<Ordinal, number>();
   /** Servers that have acknowledged a report of this process. */
   private readonly greeted = new Set<Ordinal>();
@@ -118,7 +118,7 @@ export class Quotas {
     return this.measured(quota).bytes;
   }
 
-  /** True while the namespace accepts only writes that free space, or uses `part` of its quota. */
+  /** True if the namespace uses at least the fraction `part` of its quota. */
   isFull(namespace: number, part = 1): boolean {
     const bytes = this.usedBytes(namespace);
     return bytes !== null && bytes >= part * this.all.get(namespace)!.maxBytes;
@@ -126,7 +126,7 @@ export class Quotas {
 
   admit(request: number, operation: Operation): Obstacle | null {
     if (this.all.size === 0) return PROCEED;
-    // A write that waited for something else is admitted again.
+    // A write that was parked by another gate comes here again, so drop its earlier reservation.
     this.release(request);
     if (operation.writes === null) {
       const quota = this.all.get(namespaceOf(operation.key));
@@ -148,8 +148,8 @@ export class Quotas {
   }
 
   /**
-   * Reserves what an entry stores. Its request may not show that, as with an `expire` that stores
-   * the value again.
+   * Reserves the bytes that an entry stores. They may exceed the size of its request, as with an
+   * `expire`, which stores the value again.
    */
   onLogged(entry: Entry): void {
     if (this.all.size === 0) return;
@@ -159,7 +159,10 @@ export class Quotas {
     }
   }
 
-  /** Call when a request is answered or forwarded, or an entry is committed or its primary ends. */
+  /**
+   * Frees a reservation. Call when a request is answered or forwarded, or when an entry is
+   * committed or its primary steps down.
+   */
   release(holder: number | Entry): void {
     if (this.reservations.size === 0) return;
     for (let one = this.reservations.get(holder) ?? null; one !== null; one = one.next) {
@@ -178,7 +181,7 @@ export class Quotas {
   onReport(from: Ordinal, { sizes, epoch, sentMs, isFirst }: SizeReport): void {
     const { view, now, outbox } = this.host;
     if (isFirst && isUp(view, from) && !this.awaited.has(from)) this.awaited.set(from, now);
-    // In another view, a size may be ignored, because its sender is not the primary.
+    // Acknowledges only in the same view: in another, sizes from a non-primary may be ignored.
     if (epoch > 0 && epoch === view.epoch) outbox.send(from, { type: 'sizeAck', sentMs });
     // The view with the quota may come after the report, so all sizes are kept.
     this.sizes.onReport(from, sizes, view);
@@ -189,13 +192,13 @@ export class Quotas {
   }
 
   onAck(from: Ordinal, { sentMs }: SizeAck): void {
-    // A later time is that of a former process.
+    // A time in the future belongs to a report from before this server's restart.
     if (sentMs < (this.awaited.get(from) ?? Infinity) || sentMs > this.host.now) return;
     this.awaited.delete(from);
     this.greeted.add(from);
   }
 
-  /** Notices what no request changes: expiry, compaction, gossip, and lost reports. */
+  /** Detects size changes without a request (expiry, compaction, gossip), and resends reports. */
   tick(): void {
     if (this.all.size === 0) return;
     if (this.host.now - this.allReportedMs >= REPORT_MS) this.reportAll();
@@ -229,12 +232,12 @@ export class Quotas {
     this.written.add(quota);
   }
 
-  /** `bytes`: 0 for a write that adds nothing. */
+  /** Reserves `bytes` of the quota, or returns why the write cannot proceed. 0 always passes. */
   private reserve(request: number, quota: Quota, bytes: number): Obstacle | null {
     if (bytes > 0) {
       const freeBytes = quota.maxBytes - this.measured(quota).bytes;
       if (freeBytes <= 0) return { ...refuse(Code.QuotaExceeded, refusalOf(quota)), at: NO_LOG };
-      // Writes in flight may replace values and add nothing, so they are no reason for a refusal.
+      // Writes in flight may only replace values, so they cause a wait, not a refusal.
       const shareBytes = Math.max(freeBytes, SLACK * quota.maxBytes) / quota.writers;
       if (quota.hasQueue || quota.inFlightBytes >= shareBytes || this.lacksReport(quota)) {
         this.release(request);
@@ -287,7 +290,7 @@ export class Quotas {
       this.awaited.clear();
       for (const server of this.others()) this.awaited.set(server, now);
     }
-    // The acknowledgement of one message would not prove that the others have arrived.
+    // A report that spans several messages requests no acknowledgement, as one would not cover all.
     const asks = isRepeated && sizes.length <= MOST_SIZES;
     for (const server of this.awaited.keys()) this.send(server, sizes, asks);
   }

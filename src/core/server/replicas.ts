@@ -9,7 +9,7 @@
 //
 // `adopt` receives each view, and calls `takeRole` for each changed row.
 // 8: Server 1 has crashed. On server 2, `lead` makes a `Primary`, which serves when the inherited
-//    entries are committed and the lease of server 1 is over. Server 1 restarts, and is a
+//    entries are committed and the lease of server 1 has expired. Server 1 restarts, and is a
 //    `checkingLearner` until `onVerified`.
 // 9: Server 4 joins in the place of server 1, and begins with an `emptyState`. Server 1 keeps its
 //    copy (`setAside`), because the move may fail.
@@ -68,9 +68,9 @@ import { fetchAhead } from '../replication/entry-rows.js';
 /** Committed entries that may wait for the next tick to be applied. */
 const MOST_LATER = 1024;
 
-/** Number of buckets that are swept for expired values at a time. */
+/** Most key ranges that one `sweep` scans for expired values. */
 const SWEEPS_AT_ONCE = 16;
-/** Longest wait of a server that has returned for the plan that gives it a place, ms. */
+/** Longest time that a returning server keeps its copies while it waits for a new placement, ms. */
 const PLAN_WAIT_MS = 20_000;
 
 /**
@@ -80,15 +80,15 @@ const PLAN_WAIT_MS = 20_000;
  *   idle → heir → primary           this server led the former logs, so it awaits no lease
  *   idle → checking                 in the replica set, but not compared since the start
  *   idle → checkingLearner          likewise, but only in the target; a view may swap the two
- *   checking → primary, secondary   the `LogCheck` is over
+ *   checking → primary, secondary   the `LogCheck` has finished
  *   checkingLearner → learner       likewise
  *   idle, heir → the last three     needs no check: compared before, or a new learner
  *   learner → secondary, primary    admitted to the replica set
  *   secondary ↔ primary             failover or handover
  *   secondary, primary → learner    taken out of the set, but still in the target
- *   any → checking, checkingLearner a newer row voids a check without the view leader
+ *   any → checking, checkingLearner a newer row voids a check made without the view leader
  *   primary → sealed                the last replicas stop; it stays so until the process exits
- *   any → idle → (none)             not in the row, so kept until `discard`; or the log has ended
+ *   any → idle → (none)             not in the row, so kept until `discard`; or after a split or merge
  */
 type Role =
   'idle' | 'sealed' | 'heir' | 'checking' | 'checkingLearner' | 'learner' | 'secondary' | 'primary';
@@ -99,7 +99,7 @@ export interface Replica {
   readonly state: ReplicaState;
   readonly learner: CatchUpReceiver;
   primary: ServedPrimary | null;
-  /** Runs after a start, until the log is as complete as those of the other replicas. */
+  /** After a restart, compares the log with the other replicas, and fetches what it lacks. */
   check: LogCheck | null;
   /** See `Seal.mates`. */
   mates: readonly Ordinal[];
@@ -113,24 +113,27 @@ export class Replicas {
   readonly learning = new Set<Replica>();
   private readonly checking = new Set<Replica>();
 
-  /** `ReplicaState.received` of former logs. The next learner continues the count. */
+  /** `ReplicaState.received` of split or merged logs. The next learner adds it to its own. */
   private carried = { records: 0, bytes: 0 };
-  /** See `runningLogs`. It is the view itself unless former logs have yet to end. */
+  /**
+   * The logs that run here (`runningLogs`): those of the view, except that logs which it has split
+   * or merged keep running until their End entries are committed.
+   */
   running: LogTable = NO_VIEW;
-  /** Former logs of the view that are known to have ended, as `firstEnding` names them. */
+  /** Split or merged logs whose End is known to be committed, each group by its `firstEnding`. */
   private ended = new Set<LogId>();
   private readonly dirty = new Set<ServedPrimary>();
   /** Primaries that get ticks. Most have nothing to do most of the time. */
   private readonly awake = new Set<ServedPrimary>();
-  /** Primaries that only wait until one of their learners may be caught up. */
+  /** Primaries whose only pending work is a learner that waits to be caught up. */
   private readonly queued = new Set<ServedPrimary>();
   /** Logs of secondaries with entries to apply. */
   private readonly lagging = new Set<ReplicaState>();
-  /** Logs given up since the last checkpoint. */
+  /** Logs that were dropped here since the last checkpoint. */
   private readonly gaveUp = new Set<LogId>();
-  /** Buckets of logs that are given up, but not durably yet. Their records are still here. */
+  /** Buckets of logs whose removal is not durable yet. Their records are still here. */
   private readonly givingUp = new Map<LogId, readonly BucketId[]>();
-  /** Until then a server without a place keeps its copies, monotonic ms; null: it does not wait. */
+  /** Until this time, a server without assigned buckets keeps its copies, monotonic ms; or null. */
   private planDueMs: number | null = null;
   /** True once this process is about to stop. */
   isLeaving = false;
@@ -162,7 +165,7 @@ export class Replicas {
       this.add(state);
       state.clock.hear(host.now);
     }
-    // The next checkpoint must record them before the log records that do are deleted.
+    // The next checkpoint must record these removals before their WAL records are truncated.
     for (const log of recovered.gone) this.gaveUp.add(log);
   }
 
@@ -262,7 +265,7 @@ export class Replicas {
     if (this.isLeaving) this.sealLogs();
   }
 
-  /** True while the view lacks the seal of a log that this server has served. */
+  /** True while the view lacks the seal (the last entry at a planned stop) of a log served here. */
   get awaitsSeals(): boolean {
     return this.unsealed.some(({ role }) => ['primary', 'secondary', 'sealed'].includes(role));
   }
@@ -274,7 +277,7 @@ export class Replicas {
       .flatMap(({ log }) => this.byLog.get(log) ?? []);
   }
 
-  /** Stops serving the logs whose last replicas stop, so that a complete copy can resume them. */
+  /** Seals the logs whose last replicas are stopping, so that a complete copy can resume them. */
   private sealLogs(): void {
     for (const replica of this.unsealed) {
       const { primary, mates } = replica;
@@ -285,7 +288,7 @@ export class Replicas {
     }
   }
 
-  /** Deletes the copies that the view does not want here, as far as they need not stay. */
+  /** Deletes the copies that the view no longer places here, unless they are still needed. */
   reviewFormer(): void {
     for (const row of this.running.logs.values()) {
       const isOther = ![...row.replicas, ...row.target].includes(this.host.self);
@@ -294,8 +297,8 @@ export class Replicas {
   }
 
   /**
-   * Takes up the roles of the host's view. `before` is the view adopted last. Views between the two
-   * were skipped if their epochs are not consecutive. `wasKnown`: `isKnown` in that view.
+   * Assumes the roles of the host's view. `before` is the previously adopted view. Views between
+   * the two were skipped if their epochs are not consecutive. `wasKnown`: `isKnown` in that view.
    */
   adopt(before: View, wasKnown: boolean): void {
     const { view } = this.host;
@@ -312,8 +315,8 @@ export class Replicas {
   }
 
   /**
-   * A server that returns after its replacement has no place until the next plan, which gives it
-   * its buckets back. It keeps their records for that (M1). Skipped views may hide a replacement.
+   * A server that returns after it was replaced has no buckets until the next plan gives them back.
+   * It keeps their records until then (M1). Skipped views may hide such a replacement.
    */
   private awaitPlan(skipped: boolean): void {
     const { view, self, now } = this.host;
@@ -326,7 +329,7 @@ export class Replicas {
     else this.planDueMs = Math.min(this.planDueMs ?? Infinity, now + PLAN_WAIT_MS);
   }
 
-  /** Takes up the roles of the logs that are to run now. */
+  /** Assumes the roles for the logs that should run now. */
   private takeRoles(skipped: boolean, wasKnown = true): void {
     const { running: before, ended: known } = this;
     this.ended = new Set();
@@ -366,8 +369,9 @@ export class Replicas {
   }
 
   /**
-   * True when all logs that end together with this one are ready, and none has an open transaction.
-   * A log that has ended cannot answer a query, so none may end while another one holds an intent.
+   * True when all logs of this split or merge are ready, and none has an open transaction. A log
+   * answers no decision query after its End entry, so none may log End while another holds an
+   * intent.
    */
   mayEnd({ ending }: LogRow): boolean {
     return (ending ?? []).every(({ log }) => {
@@ -376,7 +380,7 @@ export class Replicas {
     });
   }
 
-  /** Call when the End entries of this former log, and of those that end with it, are committed. */
+  /** Call when the End entries of all logs of this log's split or merge are committed. */
   onEnded(log: LogId): void {
     const row = rowOf(this.running, log);
     if (row === undefined || !follows(row, log)) return;
@@ -389,8 +393,9 @@ export class Replicas {
   }
 
   /**
-   * Handles a message for a log that does not run here. A message for a new log shows that the
-   * former ones have ended. The sender of a message for one of these learns that they have.
+   * Handles a message for a log that does not run here. A message for a successor log proves that
+   * the split or merge is complete. The sender of a message for a predecessor is informed that it
+   * is.
    */
   onOtherLog(from: Ordinal, { log, ballot }: Pick<Prepare, 'log' | 'ballot'>): void {
     const { host } = this;
@@ -409,10 +414,10 @@ export class Replicas {
   }
 
   /**
-   * Continues with the logs that got the buckets of held ones. A server in the replica set of such
-   * a log was in sync when the former logs ended, and has all of them. A learner continues, too, if
-   * it has followed them to their ends, also where it is to leave (`LeavingReplicas`). Any other
-   * server keeps only the records, which a backfill compares.
+   * After a split or merge, replaces the former logs by their successors. A server in a successor's
+   * replica set was in sync at the End entries, so it has all of the former logs. A learner
+   * continues, too, if it has followed them up to End, even where it is about to leave
+   * (`LeavingReplicas`). Any other server keeps only the records, which a backfill compares.
    */
   private regroup(skipped: boolean): void {
     const { view, self, store, outbox, now } = this.host;
@@ -441,8 +446,8 @@ export class Replicas {
       const parts = former
         .map(({ state }) => state)
         .filter(({ buckets }) => buckets.some((bucket) => hasBucket(row.buckets, bucket)));
-      // A log without its end was complete once, but the disk has lost a part of it. An ended one
-      // is never void here, even if its buckets continued from it after an accepted loss (D6).
+      // If a log lacks its End entry, the disk has lost a part of it. A log with its End entry is
+      // always valid here, even if its buckets continued from it after an accepted loss (D6).
       const isWhole =
         row.buckets.every((one) => parts.some(({ buckets }) => hasBucket(buckets, one))) &&
         parts.every((part) => part.ended);
@@ -474,12 +479,12 @@ export class Replicas {
     for (const bucket of buckets) store.clear(bucket);
     for (const bucket of buckets) this.onForgotten(bucket);
     this.givingUp.delete(id);
-    // Meanwhile the buckets may have got other logs.
+    // Meanwhile the buckets may have been assigned to other logs.
     const rows = new Set(buckets.flatMap((bucket) => this.running.rows[bucket] ?? []));
     for (const row of rows) this.takeRole(row, true, null);
   }
 
-  /** Calls `flush` of the role at the end of this batch of inputs. */
+  /** Schedules the primary's `flush` for the end of this batch of inputs. */
   markDirty(primary: ServedPrimary): void {
     if (!this.primaries.has(primary)) return;
     this.wake(primary);
@@ -505,7 +510,7 @@ export class Replicas {
     }
     if (replica.learner.busy || from === host.self || replica.role === 'sealed') return;
     const { state, check } = replica;
-    // A log that is followed from its first entry must not find records of an earlier one.
+    // A replica that starts at the first entry must not have records left from an earlier log.
     if (state.empty && this.hasRecords(state.buckets)) {
       refuse(from, message, 0, RefusedBecause.Gap, host);
     } else if (state.verified || check?.mayFollow === true) onPrepare(state, from, message, host);
@@ -529,11 +534,12 @@ export class Replicas {
       replica?.state.verified &&
       lacksApplied(replica.state, message)
     ) {
-      // A primary does not send the entries that it has committed in an outdated set.
+      // The restarted primary has applied entries beyond this log, in an outdated replica set. It
+      // would not send them, so this replica checks its log again.
       this.compareAgain(replica);
       this.takeRole(row, true, null);
     }
-    // Another secondary needs only the confirmation that there is no newer row here.
+    // Another secondary needs only the confirmation that this server has no newer row of the log.
     const isSecondary = row.replicas.indexOf(from) > 0;
     if (row.replicas[0] === host.self) replica?.primary?.onTailRequest(from, message);
     else if (row.replicas[0] !== from && !isSecondary) return;
@@ -560,13 +566,13 @@ export class Replicas {
   }
 
   /**
-   * Logs of the view whose check is running, of replica sets that this server belongs to. Logs that
-   * begin together count as one, because they have one replica set.
+   * The view's logs that this server should serve as a replica, but still checks or has sealed. The
+   * successors of one split or merge are listed together, because they have one replica set.
    */
   get unverified(): LogId[] {
     const { self, view } = this.host;
     const logs = Array.from(this.running.logs.values()).flatMap((row) => {
-      // The check of a log whose records are being deleted has yet to begin.
+      // A log whose records are being deleted has no replica yet, and its check is still to come.
       const role = this.byLog.get(row.log)?.role ?? roleIn(row, self, false);
       if (role !== 'checking' && role !== 'sealed') return [];
       return row.ending === null ? row.log : groupOf(row, view.logs.values()).map(({ log }) => log);
@@ -574,7 +580,7 @@ export class Replicas {
     return Array.from(new Set(logs));
   }
 
-  /** True while the check of a log is running, also that of a learner. */
+  /** True while any log is being checked, including that of a learner. */
   get isComparing(): boolean {
     return this.checking.size > 0;
   }
@@ -587,14 +593,15 @@ export class Replicas {
     state.verified = true;
     // The store may hold effects of entries that the log had lost.
     state.blurredUpTo = Math.max(state.blurredUpTo, state.last);
-    // After a start from an old copy of the disk, this incarnation may have a used number.
+    // After a start from an old copy of the disk, this incarnation number may have been used.
     if (promised > state.promised) state.promised = promised;
     this.takeRole(check.row, true, null);
   }
 
   /**
-   * Voids a finished check; `takeRole` begins the next. Without the view leader, a check proves
-   * nothing about a newer row, in which an earlier process may have acknowledged more (D2).
+   * Invalidates a finished log check; `takeRole` starts the next. A check without the view leader
+   * proves nothing about a newer row, under which this server may have acknowledged more before its
+   * restart (D2).
    */
   private compareAgain(replica: Replica): void {
     const { state } = replica;
@@ -639,7 +646,7 @@ export class Replicas {
     }
   }
 
-  /** Applies one step of a learner's backlog, so that heartbeats and requests have their turns. */
+  /** Applies one step of each learner's backlog, so heartbeats and requests are not starved. */
   private applyBacklog(): void {
     const { host } = this;
     for (const { state, learner } of this.learning) {
@@ -658,12 +665,12 @@ export class Replicas {
     return entries;
   }
 
-  /** End of a batch of inputs. */
+  /** Call at the end of a batch of inputs. */
   flush(): void {
     if (this.backlog > MOST_LATER) this.applyCommitted();
     if (this.learning.size > 0) this.applyBacklog();
     for (const primary of this.dirty) {
-      // A flush may begin a role that logs waiting writes, and so marks the primary again.
+      // Removed first, because a flush may log waiting writes, which marks the primary again.
       this.dirty.delete(primary);
       if (this.primaries.has(primary)) primary.flush();
       if (primary.isEnding) this.beginSuccessors(primary.state.id);
@@ -703,7 +710,7 @@ export class Replicas {
     }
   }
 
-  /** See `StorageServer.verify`. */
+  /** Asserts the invariants of the roles: see `StorageServer.verify`. */
   verify(): void {
     const { byLog, running, primaries, learning, checking, awake } = this;
     for (const row of running.logs.values()) {
@@ -742,12 +749,15 @@ export class Replicas {
     assert(!hasWork || this.awake.has(primary), 'a primary with work gets ticks');
   }
 
-  /** Returns `wait`, or a new one, because the takeovers of one view share it. */
+  /**
+   * Assumes the role that `row` gives this server. Returns `wait` or a new `TakeoverWait`, which
+   * the caller passes on, because all takeovers of one view share it.
+   */
   private takeRole(row: LogRow, skipped: boolean, wait: TakeoverWait | null): TakeoverWait | null {
     const { self } = this.host;
     if (this.byLog.get(row.log)?.role === 'sealed') return wait;
     if (!this.isGivingUp(row)) this.discard(row);
-    // `onGaveUp` takes the role later.
+    // `onGaveUp` assumes the role once the records are deleted.
     if (this.isGivingUp(row)) return wait;
     const replica = this.byLog.get(row.log);
     const role = roleIn(row, self, true);
@@ -759,7 +769,7 @@ export class Replicas {
     const { state } = held;
     if (role === 'learner') {
       this.carryTo(state);
-      // A new learner has not acknowledged anything yet, unless the view is an older one.
+      // A new learner has acknowledged nothing, so it needs no check, unless our view may be stale.
       if (replica === undefined && this.host.isKnown) state.verified = true;
     } else {
       assert(!state.isPartial, 'a partial copy is never in sync');
@@ -788,7 +798,7 @@ export class Replicas {
     return isHeir ? wait : shared;
   }
 
-  /** Changes the role, and ends what the new one does not do. */
+  /** Changes the role, and stops the activities of the former one. */
   private become(replica: Replica, role: Role): void {
     replica.role = role;
     if (role !== 'primary') this.endPrimary(replica);
@@ -814,7 +824,7 @@ export class Replicas {
     this.host.outbox.persist({ type: 'received', log: id, ...received });
   }
 
-  /** Makes an empty log. Its clock is that of the latest one here, since they may be joined. */
+  /** Creates an empty log with the latest clock of the logs here, as they may be merged later. */
   private emptyState({ log, buckets }: LogRow): ReplicaState {
     const { view, now } = this.host;
     const clocks = Array.from(this.byLog.values(), ({ state }) => state.clock.at(now));
@@ -856,7 +866,7 @@ export class Replicas {
     replica.primary = null;
     this.primaries.delete(primary);
     primary.end();
-    // A tick would begin the role again, because it has no followers to wait for.
+    // Otherwise a tick would make it serve again, because it has no followers left to wait for.
     this.awake.delete(primary);
     this.queued.delete(primary);
   }
@@ -869,7 +879,8 @@ export class Replicas {
     const { self } = this.host;
     const { buckets, replicas, target, ending } = row;
     if (replicas.includes(self)) {
-      // The disk is an old one, or an operator has accepted that the log begins empty (D6).
+      // An in-sync replica without a complete log has an old disk, or an operator has accepted that
+      // the log restarts empty (D6).
       return !isComplete(state) && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
     }
     if (ending === null && target.every((server) => replicas.includes(server))) {
@@ -880,7 +891,7 @@ export class Replicas {
     return [];
   }
 
-  /** Gives up the state of a log if it is void, or if records of it are to be deleted. */
+  /** Drops the state of a log if it is obsolete (`isVoid`), or if its records are to be deleted. */
   private discard(row: LogRow): void {
     const { outbox, self } = this.host;
     const { log } = row;
@@ -908,8 +919,8 @@ export class Replicas {
   }
 
   /**
-   * Keeps a copy that the view no longer wants here, until its successors are in sync. It keeps no
-   * prepared entries, because the server's log could not be truncated beyond them.
+   * Keeps a copy that the view no longer places here, until its replacements are in sync. Drops its
+   * prepared entries, because they would prevent the truncation of the write-ahead log.
    */
   private setAside(replica: Replica): void {
     const { state } = replica;
@@ -945,8 +956,8 @@ function isAllCommitted({ state, learner }: Replica): boolean {
 }
 
 /**
- * True when the bucket has begun again since, empty or from the copies of the replica set (D6). The
- * copy that this server kept may hold entries that were given up.
+ * True if the log has restarted after an accepted loss since this copy was made (D6). The copy may
+ * then hold entries that were discarded.
  */
 function isVoid(state: ReplicaState, row: LogRow): boolean {
   return !state.empty && ballotEpoch(state.newestBallot) < row.founded;

@@ -11,7 +11,7 @@ import type { Replicas } from './replicas.js';
 import type { HeartbeatSender } from './heartbeat-sender.js';
 import type { TickSchedule } from './tick-schedule.js';
 
-/** A view that may still be on its way is sent again after this multiple of `resendMs`. */
+/** A view that may still be in flight is resent after this multiple of `resendMs`. */
 const VIEW_PATIENCE = 5;
 
 /** Sends messages, and exchanges beacons and views with the other servers. */
@@ -83,9 +83,9 @@ export class ServerPeers implements Peers {
   }
 
   /**
-   * False while answering a beacon of this epoch could renew the lease of a primary that an older
-   * disk does not know to be deposed. After a grace, such a lease needs answers that all other
-   * replicas gave since this start, which prove the same as `LogCheck`: none has a newer row.
+   * False while answering a beacon could renew the lease of a deposed primary, because this server
+   * may have started from an old disk with a stale view. After the grace period it is safe: such a
+   * lease then needs fresh answers of all other replicas, which prove that none has a newer row.
    */
   private mayGrantLease(epoch: Epoch): boolean {
     const { view, lease, isKnown, now } = this.host;
@@ -107,7 +107,7 @@ export class ServerPeers implements Peers {
     if (next.epoch <= newest.epoch || !canFollow(next, newest, from)) return;
     this.newestView = next;
     this.parts.copyCheck.foresee(newest, next);
-    // A whole view is large, and most epochs change a few logs.
+    // Persists the delta if there is one, because a view is large, and most change only a few logs.
     if (delta === null) host.outbox.persist({ type: 'view', view: next });
     else host.outbox.persist({ type: 'viewDelta', delta });
     host.outbox.sendAfter(host.self, { type: 'adopt', view: next });

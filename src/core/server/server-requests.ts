@@ -28,9 +28,9 @@ export class ServerRequests implements Requests {
   readonly open: OpenOperations;
   readonly slices: Slices;
   readonly revocations: Revocations;
-  /** Operations with an earlier attempt that has, or may yet, take effect (D4). */
+  /** Operations whose earlier attempt has taken effect, or may still do so (D4). */
   private readonly uncertain = new Map<number, Operation>();
-  /** Receivers of the results of this server's own operations. */
+  /** Callbacks for the results of operations that this server has issued itself. */
   private readonly results = new Map<number, (result: Result) => void>();
   private lastRequest = 0;
 
@@ -53,13 +53,13 @@ export class ServerRequests implements Requests {
   }
 
   submitAgain(request: number, operation: Operation): void {
-    // Each attempt counts as a hop. Without time left, the refusal names the silent server.
+    // Each attempt counts as a hop. At the limit the timeout becomes 0, so `reroute` refuses it.
     const { bucketEpoch, hops } = operation;
     const isLast = hops >= LIMITS.hops;
     this.reroute(request, isLast ? readdressed(operation, bucketEpoch, 0, hops) : operation);
   }
 
-  /** Refuses the requests whose time is over. */
+  /** Refuses the requests whose timeout has expired. */
   tick(now: number): void {
     for (const { request, operation, at, code, why } of this.parking.expired(now)) {
       if (isWrite(operation)) this.stalls.onTimeout(at);

@@ -49,10 +49,10 @@ import { SleepDetector } from '../common/sleep-detector.js';
 import { TransferThrottle } from '../replication/transfer-throttle.js';
 import { hasLeft, isAwaited, isForgotten, NO_VIEW, type View } from '../view/view.js';
 
-/** Commit points wait up to this time for entries to travel with. Then all are sent together. */
+/** Interval at which commit points that were not piggybacked on entries are sent, ms. */
 const SEND_COMMIT_MS = 200;
 
-/** One start of a server. */
+/** Identifies one run of a server process. `incarnation` grows with each start. */
 export interface ProcessIdentity {
   readonly ordinal: Ordinal;
   readonly incarnation: number;
@@ -74,15 +74,15 @@ export class StorageServer implements Environment {
   outbox!: Outbox;
   readonly diskSpace: FullDisks = new FullDisks(this);
   readonly fetches: Fetches = new Fetches(this);
-  /** Set it to true while the other servers of its team should lead a part of its buckets. */
+  /** Set by the driver: true while other replicas should become primary for some buckets. */
   isBusy = false;
-  /** Set it to the load clock: the time in which this process has used a CPU or waited for one. */
+  /** Set by the driver: returns the time in which this process has used a CPU or waited for one. */
   loadMs: () => number = () => 0;
-  /** Set it to true while too much waits to be written to the state store. */
+  /** Set by the driver: true while too much data waits to be written to the state store. */
   isDiskBehind = false;
-  /** Set it to report the space of the data directory. */
+  /** Set by the driver: the used and free space of the data directory. */
   disk: DiskUse | null = null;
-  /** Set it to report shares of resources outside of this machine, such as those of ports. */
+  /** Set by the driver: returns the use of resources outside this state machine, such as ports. */
   outerUsages: () => readonly Usage[] = () => [];
 
   // The parts that other classes name in `HostWith` and `LogHostWith`.
@@ -122,7 +122,7 @@ export class StorageServer implements Environment {
   private readonly sleeps = new SleepDetector();
   readonly ticks: TickSchedule;
   private readonly awaited = new Map<number, OnCompleted>();
-  /** Tokens rise, so work with a higher one has begun later. */
+  /** Token of the last asynchronous task. Tokens increase, so a higher one started later. */
   private lastToken = 0;
   /** Time when commit points were last sent. */
   private toldMs = -Infinity;
@@ -188,8 +188,8 @@ export class StorageServer implements Environment {
   }
 
   /**
-   * Sets the wall clock, read together with the monotonic one. Call before each batch of inputs,
-   * because a sleep of the machine ends all leases, but may not show in the monotonic clock.
+   * Sets the wall clock, read together with the monotonic one. Call before each batch of inputs:
+   * leases expire while the machine is suspended, which the monotonic clock may not show.
    */
   readWall(wallMs: number, now: number): void {
     const hasSlept = this.sleeps.read(now, wallMs, this.view.parameters.leaseMs * UNNOTICED);
@@ -202,7 +202,7 @@ export class StorageServer implements Environment {
     this.reporter.slept();
   }
 
-  /** Takes up the roles of the recovered view. Call once, before anything else. */
+  /** Assumes the roles of the recovered view. Call once, before anything else. */
   start(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     if (this.peers.newestView.epoch > 0) this.adopt(this.peers.newestView);
@@ -245,8 +245,8 @@ export class StorageServer implements Environment {
   }
 
   /**
-   * Retries a forwarded operation whose outcome is unknown. Its number prevents a second effect,
-   * and no refusal is taken as proof that the first attempt had none.
+   * Retries a forwarded operation whose outcome is unknown. Its request number prevents a second
+   * effect, and no refusal is taken as proof that the first attempt had none.
    */
   submitAgain(request: number, operation: Operation, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
@@ -269,7 +269,7 @@ export class StorageServer implements Environment {
   complete(completion: Completion, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     this.ticks.onActivity();
-    // Copies for other servers, and watches that catch up, read the store, too.
+    // Copies for other servers and lagging watches also use the store, which wakes the scrub.
     if (completion.type === 'scanned') this.integrity.scrub.onUse();
     const damage = this.integrity.noteAll(completion);
     const done = this.awaited.get(completion.token);
@@ -326,7 +326,7 @@ export class StorageServer implements Environment {
     this.ticks.onTicked(this.isWaiting, routineMs);
   }
 
-  /** True while something waits for a time, or is repeated until it succeeds. */
+  /** True while something waits for a timer, or is retried until it succeeds. */
   private readonly isWaiting = (): boolean => {
     if (this.requests.open.hasOperations || this.causal.isNeeded) return true;
     return this.replicas.isWaiting || this.integrity.isRetryDue || this.integrity.isRepairing;
@@ -350,7 +350,7 @@ export class StorageServer implements Environment {
     this.reporter.registered();
   }
 
-  /** True while others may still take over what this server does. */
+  /** True while a stopping server should wait for others to take over, or for its logs' seals. */
   get needed(): boolean {
     return isAwaited(this.view, this.self) || this.replicas.awaitsSeals;
   }
@@ -487,7 +487,7 @@ export class StorageServer implements Environment {
       case 'decideAck':
       case 'decisionQuery':
       case 'groupProbe':
-        // A later probe finds a message that a damaged record has stopped.
+        // If a damaged record stops the handling, a later probe causes the message to be resent.
         this.integrity.guarded(() => this.commits.deliver(message));
         break;
       case 'digestReport':
@@ -513,7 +513,7 @@ export class StorageServer implements Environment {
     }
   }
 
-  /** Unique across incarnations. A restart forgets earlier offers. */
+  /** Returns a number for a snapshot transfer that is unique across restarts. */
   private transferNumber(): number {
     return this.incarnation * 2 ** 32 + ++this.lastToken;
   }

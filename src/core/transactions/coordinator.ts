@@ -28,13 +28,16 @@ import { MOST_RESENDS, resendPauseMs } from './resend-pause.js';
 import { REGROUPED, type ServedLog, TOO_FEW } from './served-log.js';
 import { stillQueued } from './waiting-votes.js';
 
-/** Longest silence of the participants, ms. An unreachable one must not keep the others' locks. */
+/**
+ * A transaction aborts after this time without a message from its participants, ms, so that an
+ * unreachable one does not keep the keys of the others locked.
+ */
 const SILENCE_MS = 5000;
-/** Most groups of one Forget entry, and how long it waits for more, ms. */
+/** Most groups in one Forget entry, and how long the entry is delayed to collect more, ms. */
 const FORGET = { most: 64, afterMs: 100 } as const;
 const WAITED =
   'the transaction timed out in the queue of a key or log; no key was changed; raise the timeout';
-/** Stands in a decision for a member that has left, and so gets no result. */
+/** Placeholder in a decision for a transaction that has left the group, and so gets no result. */
 const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 
 /**
@@ -55,10 +58,10 @@ export class Coordinator {
   private readonly groups = new Map<string, Group>();
   private readonly lanes: Lanes;
   private arrivals = 0;
-  /** Groups that all participants have confirmed, for the next Forget entry. */
+  /** Groups whose decision all participants have confirmed, for the next Forget entry. */
   private finished: string[] = [];
   private finishedMs = 0;
-  /** The newest epoch that a tick has seen, and when the first one did. */
+  /** The newest epoch that `tick` has seen, and when it first saw it. */
   private seen = { epoch: 0, ms: 0 };
 
   constructor(
@@ -87,7 +90,7 @@ export class Coordinator {
     }
   }
 
-  /** Starts a transaction whose first key is in this log. D4's table has filtered duplicates. */
+  /** Starts a transaction whose first key is in this log. Duplicates are already filtered (D4). */
   start(request: number, operation: Operation): void {
     const home = this.primary.state.bucketOf(operation.key);
     const name = transactionName(operation, home);
@@ -96,7 +99,7 @@ export class Coordinator {
       transaction.isAlive = false;
       this.host.requests.answer(request, stillQueued(this.host, home));
     } else transaction.requests.push({ request, operation });
-    // After that the client does not wait any more, but other operations may wait for its keys.
+    // The transaction aborts when its client times out, because others may wait for its keys.
     transaction.deadlineMs = Math.max(transaction.deadlineMs, this.host.now + operation.timeoutMs);
   }
 
@@ -113,7 +116,7 @@ export class Coordinator {
     return transaction;
   }
 
-  /** Divides writes by log, in ascending order. */
+  /** Groups the writes by log, in ascending order of the logs. */
   private partsOf(writes: readonly ConditionalWrite[]): Part[] {
     const { view } = this.host;
     const parts: Part[] = [];
@@ -161,8 +164,8 @@ export class Coordinator {
       group.isWaiting = true;
       this.lanes.onWaiting(group);
     } else if (!isLocked && ++group.relapses > 1) {
-      // A failover has lost its intent, so it waits in a lower log than one in which it holds keys.
-      // A single report may have been overtaken by a later one.
+      // The participant has lost its intent in a failover, so the group waits in a lower log than
+      // one in which it holds keys, and could deadlock. One such report may just be reordered.
       for (const member of group.members.filter(group.mayCommit)) this.regroup(member);
       this.decide(group);
     }
@@ -178,7 +181,7 @@ export class Coordinator {
 
   onVote(vote: Vote): void {
     const group = this.groups.get(vote.group);
-    // A repeated vote is no progress, and must not hide the silence of another participant.
+    // A duplicate vote is no progress, and must not reset the timeout for other participants.
     if (group?.phase !== 'voting' || group.answered.has(vote.bucket)) return;
     const { members, participants, answered } = group;
     const at = participants.indexOf(vote.bucket);
@@ -207,17 +210,17 @@ export class Coordinator {
     }
   }
 
-  /** Takes a member out of its group. It keeps its age, so it goes before newer transactions. */
+  /** Moves a transaction out of its group, back into the queue. It stays ahead of newer ones. */
   private regroup(member: Transaction): void {
     member.group = null;
     member.departures += 1;
     this.lanes.add(member);
   }
 
-  /** Returns why a transaction cannot take effect although all have agreed; null if it can. */
+  /** Returns why a transaction must abort although all participants voted yes; otherwise null. */
   private objection({ requests }: Transaction): Refusal | null {
     if (!this.primary.writable) return TOO_FEW;
-    // The decision is the moment at which the transaction takes effect, so the lock counts now.
+    // The transaction takes effect at the decision, so its lock must be held now.
     const isLost = requests.some(({ operation }) => this.serving.hasLost(operation));
     return isLost ? { code: Code.LockLost, detail: LOCK_LOST } : null;
   }
@@ -228,9 +231,9 @@ export class Coordinator {
     const known = this.groups.get(name);
     if (known !== undefined) {
       if (!known.participants.includes(bucket) || known.phase === 'deciding') return;
-      // After a confirmation, a late copy of the request has made another intent.
+      // It had confirmed, so a delayed duplicate of the vote request has created a second intent.
       if (known.phase === 'decided' && known.answered.has(bucket)) this.sendDecision(known, bucket);
-      // The decision may be on its way. Before it, the probe shows that the group is not stuck.
+      // The decision may be in flight. If there is none yet, the probe shows that we are alive.
       else this.probe(known, bucket);
       return;
     }
@@ -242,14 +245,14 @@ export class Coordinator {
       return isOwn && result.committed ? result.version : 0;
     });
     if (group.versions.some((version) => version > 0)) {
-      // All participants have confirmed. The query is late, or its bucket went back to an older
-      // copy (D6), whose intent still waits for the outcome.
+      // The group committed and was forgotten. The query is delayed, or its bucket went back to an
+      // older copy (D6), whose intent still waits for the outcome.
       group.phase = 'decided';
       this.sendDecision(group, bucket);
       return;
     }
-    // The abort is logged first, because this primary may be deposed. It records no results,
-    // because the members may be in other groups by now.
+    // An unknown group aborts. The abort is logged before it is sent, because this primary may be
+    // deposed. It records no results, because the transactions may be in other groups by now.
     group.asked = participants.length;
     this.groups.set(name, group);
     this.decide(group);
@@ -303,14 +306,14 @@ export class Coordinator {
         result.count = refusal === null ? deleted : 0;
         result.detail = refusal?.detail ?? '';
         result.participants = parts.length;
-        // With too few replicas the client is answered when more have the entry (D2).
+        // With too few replicas, the client is answered only once more have the entry (D2).
         if (refusal !== null || primary.hasEnough) host.requests.answer(request, result);
         else host.requests.reroute(request, operation);
       }
     }
   }
 
-  /** True while votes count. */
+  /** True while the group still collects votes. */
   isVoting(group: string): boolean {
     return this.groups.get(group)?.phase === 'voting';
   }
@@ -338,7 +341,7 @@ export class Coordinator {
     }
   }
 
-  /** Refuses the transactions that may wait no longer. The rest of their groups continues. */
+  /** Aborts the transactions that may wait no longer. The rest of their groups continues. */
   private refuseOverdue(): void {
     const refused: Transaction[] = [];
     for (const transaction of this.transactions.values()) {
@@ -353,7 +356,7 @@ export class Coordinator {
       const others = group.members.filter(group.mayCommit);
       const needed = new Set(others.flatMap(({ keys }) => keys));
       const hasSpareKeys = group.members.some(({ keys }) => keys.some((key) => !needed.has(key)));
-      // The others must not continue to wait for a key that they do not need.
+      // Regroups the others if the group may be waiting for a key that only an aborted one needs.
       if (others.length > 0 && !(group.isWaiting && hasSpareKeys)) continue;
       for (const member of others) this.regroup(member);
       this.decide(group);
@@ -364,7 +367,7 @@ export class Coordinator {
 
   private reasonToEnd({ group, deadlineMs, parts }: Transaction): Refusal | null {
     const { now, view } = this.host;
-    // Now, because a later abort would be missing in the copy of a replica that stops.
+    // Aborts at once, because a replica that is stopping would miss a later abort entry.
     if (!this.primary.writable && !this.primary.isEnding) return TOO_FEW;
     const isWaiting = group?.isWaiting ?? true;
     if (now >= Math.min(deadlineMs, (group?.heardMs ?? now) + SILENCE_MS)) {
@@ -372,11 +375,14 @@ export class Coordinator {
       return { code: Code.Unavailable, detail };
     }
     if (!isWaiting) return null;
-    // A log that is to end refuses other transactions meanwhile.
+    // A waiting transaction would delay a split or merge, during which the log refuses others.
     return this.primary.isEnding || parts.some(({ log }) => !view.logs.has(log)) ? REGROUPED : null;
   }
 
-  /** The first probes in a new view are early, because primaries drop messages until they serve. */
+  /**
+   * Returns the minimum interval between probes. It is short just after a view change, because new
+   * primaries drop messages until they are ready.
+   */
   private leastPauseMs(): number {
     const { now, settings, view } = this.host;
     if (view.epoch > this.seen.epoch) this.seen = { epoch: view.epoch, ms: now };
@@ -384,7 +390,7 @@ export class Coordinator {
     return resendPauseMs(this.groups.size, settings.resendMs);
   }
 
-  /** Ends the role. The next primary finds the decision of a group, or aborts it. */
+  /** Steps down. The next primary finds the decision of each group in the log, or aborts it. */
   end(): void {
     for (const { requests } of this.transactions.values()) {
       for (const { request, operation } of requests) this.host.requests.reroute(request, operation);
@@ -417,7 +423,8 @@ export class Coordinator {
       for (const write of own) writes.push(write);
       return member.asMember(own.length);
     });
-    // This log locks its keys without a message, so as the last one it waits for the votes.
+    // Our own log needs no message to lock its keys, so if it is last, it is not counted as a next
+    // participant: it simply waits for the votes.
     const isOwnLast = parts.at(-1)!.log === this.primary.state.id;
     this.host.peers.sendToPrimary(bucket, {
       type: 'voteRequest',
@@ -441,7 +448,7 @@ export class Coordinator {
     this.host.peers.sendToPrimary(bucket, { type: 'groupProbe', ...part, isDecided });
   }
 
-  /** Logs the outcome of each member. Those that commit get consecutive versions. */
+  /** Logs the outcome of each transaction. Those that commit get consecutive versions. */
   private decide(group: Group): void {
     const { state } = this.primary;
     assert(group.phase === 'voting', 'a group is decided once');
@@ -454,7 +461,7 @@ export class Coordinator {
       versions.push(group.mayCommit(member) ? next++ : 0);
       if (!group.mayCommit(member)) return member.group === group ? member.asMember(0) : DEPARTED;
       const own = member.parts.find(({ log }) => log === state.id)?.writes ?? [];
-      // Reads records, and throws if one is damaged. Then the voting ends at its deadline.
+      // Reads records, and throws if one is damaged. The group then aborts at its deadline.
       for (const write of this.serving.records.stored(own)) writes.push(write);
       return member.asMember(own.length, member.deleted);
     });
@@ -485,7 +492,7 @@ export class Coordinator {
     group.versions = versions;
   }
 
-  /** Call when the decision is committed. */
+  /** Sends the decision to the participants. Call when it is committed. */
   private announce(group: Group): void {
     group.phase = 'decided';
     group.answered.clear();

@@ -37,17 +37,20 @@ import type { Waiter } from './key-queues.js';
 import { userOf, type WaitingVote, WaitingVotes } from './waiting-votes.js';
 import { MANY_ROWS } from '../protocol/fetches.js';
 
-/** The writes in this log of a group that it also coordinates. The decision applies them. */
+/**
+ * This log's writes in a group that it coordinates itself. They need no intent entry, because the
+ * decision entry applies them.
+ */
 interface Claim {
   readonly writes: readonly EntryWrite[];
   /** The decision has this version or a later one. */
   readonly version: Version;
 }
 
-/** Why a member cannot commit; null if it can; 'wait' if this is not known yet. */
+/** Why a transaction cannot commit; null if it can; 'wait' if this is not known yet. */
 type Objection = Refusal | null | 'wait';
 
-/** What a log has found for the members of a request. Only prepared members have writes. */
+/** This log's verdict on the transactions of a vote request. Only prepared ones have writes. */
 interface Judgement {
   readonly members: GroupMember[];
   readonly writes: EntryWrite[];
@@ -57,7 +60,7 @@ interface Judgement {
 /** A group whose intent is in this log. */
 interface Held {
   readonly intent: Entry;
-  /** A later primary lacks them. Then these members leave, and are judged in their next group. */
+  /** Kept only in memory. After a failover, these transactions are checked again in a new group. */
   readonly refusals: readonly MemberRefusal[];
   /** True when the intent is on every replica, so the vote was sent. */
   durable: boolean;
@@ -76,17 +79,17 @@ interface Held {
  * log, so its vote survives a crash (Gray & Lamport, Consensus on Transaction Commit, §5: two-phase
  * commit over replicated participants does not block).
  *
- * In the coordinator's own log there is no intent. No other server can decide after its yes, so a
- * lock that ends with the role is enough.
+ * In the coordinator's own log there is no intent. No other server can decide after its yes, so an
+ * in-memory lock that is lost at a failover is enough.
  */
 export class Participant {
   readonly locks = new KeyLocks();
   private readonly held = new Map<string, Held>();
   private readonly claims = new Map<string, Claim>();
-  /** Bytes of the intents. They have a bound, because a snapshot carries all in one message. */
+  /** Bytes of the intents. They are limited, because a snapshot carries all in one message. */
   private readonly prepared: Shares;
   readonly waiting: WaitingVotes;
-  /** Refusals that wait for a round of beacons, because the lease is missing, and since when. */
+  /** Groups whose refusal waits for a round of beacons for lack of a lease, and since when. */
   private readonly confirming = new Map<string, number>();
   /** Keys of waiting requests whose condition fails because of an uncommitted entry. */
   private readonly unsettled = new Set<Key>();
@@ -104,7 +107,7 @@ export class Participant {
     return [this.prepared, this.waiting.shares];
   }
 
-  /** Takes over the intents of the log. Queries decisions at once: coordinators may be gone. */
+  /** Takes over the log's intents, and queries their decisions: coordinators may have crashed. */
   begin(): void {
     for (const [key, intent] of this.primary.state.intents) {
       const held = this.held.get(key);
@@ -119,7 +122,7 @@ export class Participant {
   }
 
   onVoteRequest(message: VoteRequest): void {
-    // The coordinator's next probe finds that the request is missing.
+    // Drops the request. The coordinator's next probe finds that it is missing, and resends it.
     if (!this.primary.ready) return;
     const { waiting, host } = this;
     const isNew = !waiting.has(message.group);
@@ -180,7 +183,7 @@ export class Participant {
     return true;
   }
 
-  /** Returns null if the whole group waits. */
+  /** Checks each transaction of the group. Returns null if the whole group must wait. */
   private judgeMembers(place: WaitingVote, isOurs: boolean): Judgement | null {
     const { request } = place;
     const { mayWait } = request;
@@ -204,7 +207,8 @@ export class Participant {
         if (no !== 'wait' && no !== null) found.refusals.push({ member: at, ...no });
         if (no !== null) continue;
         member.deleted = records.deletedBy(own);
-        // Also for a claim among others, so that a damaged record does not stop their decision.
+        // If the group may not wait, our own log reads the records now, too, so that one damaged
+        // record cannot block the decision of the other transactions.
         for (const write of isOurs && mayWait ? own : records.stored(own)) found.writes.push(write);
         member.writes = own.length;
       } catch (error) {
@@ -216,7 +220,7 @@ export class Participant {
         this.host.integrity.note(error);
       }
     }
-    // The values that they replace may only fit into separate entries.
+    // If the replaced values are too large for one entry, none is prepared, and all regroup.
     const fits = parts.length === 1 || replaced.excessOf(found.writes) === '';
     return fits ? found : { ...found, members: [], writes: [] };
   }
@@ -254,8 +258,8 @@ export class Participant {
       this.isCommitted(intent),
       'a transaction is resolved only after its intent is committed',
     );
-    // A commit that has counted this intent has at least its version. So the intent of a late copy
-    // of the request never lowers the version of a key.
+    // A commit that relied on this intent has at least its version. A lower version means that a
+    // delayed duplicate request created the intent, which must not overwrite newer values.
     const versions = all.map((version) => (version < intent.version ? 0 : version));
     const commit = versions.some((version) => version > 0);
     const group = { name, members: [], versions };
@@ -264,7 +268,7 @@ export class Participant {
     const details = { intent: intent.sequence };
     this.serving.log(EntryKind.Resolve, version, details, NO_REQUEST, '', null, body);
     if (!versions.includes(0)) return;
-    // A member that has left must not meet its own locks in its next group.
+    // Unlocks early, so a transaction that left the group does not wait for its own locks.
     const changed = new Set(committedWrites(intent, versions).map(({ key }) => key));
     this.release(
       writesOf(intent).filter(({ key }) => !changed.has(key)),
@@ -318,7 +322,7 @@ export class Participant {
     this.release(claim.writes, key);
   }
 
-  /** Retries what waits for the keys. Single operations first, or commits would starve them. */
+  /** Unlocks the keys and retries their waiters: single operations first, or they would starve. */
   private release(writes: readonly EntryWrite[], group: string): void {
     const keys = this.locks.release(writes, group);
     if (keys.length === 0) return;
@@ -342,7 +346,7 @@ export class Participant {
     });
   }
 
-  /** Adds `stepMs` to the silence of each coordinator that has not decided, and returns it. */
+  /** Adds `stepMs` to `silentMs` of each intent that waits for a decision, and returns them. */
   countSilence(stepMs: number): Pick<Held, 'intent' | 'silentMs'>[] {
     const open = Array.from(this.held.values()).filter((one) => one.durable && !one.decided);
     for (const held of open) held.silentMs += stepMs;
@@ -388,7 +392,7 @@ export class Participant {
     if (!primary.writable) return TOO_FEW;
     const detail = primary.noSpaceFor(writes);
     if (detail !== '') return { code: Code.DiskFull, detail };
-    // A view with the namespace is on its way. It defines how long values live.
+    // A view with the namespace is in flight. It is needed, because it defines the default TTL.
     const isAhead = (key: Key): boolean => !namespaceNumbered(host.view, namespaceOf(key));
     if (writes.some(({ key }) => isNamed(key) && isAhead(key))) return 'wait';
     const crowded = serving.newClients.objection(client, host.now);
@@ -404,15 +408,15 @@ export class Participant {
 
   private hasTurn(waiter: Waiter): boolean {
     if (this.waiting.isDue(waiter)) return true;
-    // Their coordinators may be gone.
+    // Queries the decisions of the lock holders, because their coordinators may have crashed.
     for (const key of waiter.keys) this.hasten(this.locks.holder(key) ?? '');
     return false;
   }
 
-  /** Judges the writes of a member by their records. Throws DamagedBucket. */
+  /** Checks the writes of one transaction against their records. Throws DamagedBucket. */
   private objection(writes: readonly ConditionalWrite[], place: WaitingVote): Objection {
     const keys = writes.map(({ key }) => key);
-    // Before any record is read, so that no value expires that another commit is about to renew.
+    // Before any record is read, so that no value expires that another transaction is renewing.
     if (!place.request.mayWait && !this.hasTurn({ keys, sinceMs: place.sinceMs })) return 'wait';
     const excess = this.serving.replaced.excessOf(writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
@@ -432,7 +436,7 @@ export class Participant {
     if (!host.store.isSlow && writes.length <= MANY_ROWS) return false;
     const rows = this.serving.records.coldForWrites(writes);
     if (rows.length === 0) return false;
-    // The bound of waiting requests is that of their fetches, too.
+    // Only a request that may be queued fetches rows, so the queue's limit bounds the fetches.
     if (!waiting.has(place.name) && !waiting.shares.hasCapacity(place.user)) return true;
     place.rows = 'fetching';
     host.fetches.urgently(rows, () => {
@@ -443,7 +447,7 @@ export class Participant {
   }
 
   private objectionTo(write: ConditionalWrite, place: WaitingVote): Objection {
-    // Without a condition, it also replaces a lost record (D7).
+    // A write without a condition reads nothing, so it can also replace a lost record (D7).
     if (write.condition === ConditionKind.None) return null;
     const current = this.serving.records.current(write.key);
     if (met(write.condition, write.ifVersion, current)) return null;
@@ -478,7 +482,7 @@ export class Participant {
 
   private voteFor({ intent, refusals }: Pick<Held, 'intent' | 'refusals'>): void {
     assert(this.isCommitted(intent), 'a participant votes yes only when its intent is committed');
-    // The intent must survive like a write (D2). The coordinator probes again.
+    // The intent needs as many replicas as a write (D2). The coordinator probes again later.
     if (!this.primary.hasEnough) return;
     this.vote(this.partOf(intent), intent.version, membersOf(intent), refusals);
   }
@@ -511,7 +515,7 @@ export class Participant {
     return logOf(bucket, this.host.running) === this.primary.state.id;
   }
 
-  /** Returns how the coordinator names this log's part of the group. */
+  /** Returns the ids by which the coordinator identifies this log's part of the group. */
   private partOf(intent: Entry): GroupPart {
     const { coordinatorBucket = 0, participants = [] } = intent.transaction ?? {};
     const bucket = participants.find((one) => this.isHere(one)) ?? 0;

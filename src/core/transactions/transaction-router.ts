@@ -25,7 +25,7 @@ interface TransactionLog extends ServedLog {
   readonly coordinator: Coordinator;
 }
 
-/** Delivers messages of distributed commits to their log, if this server is its primary. */
+/** Delivers two-phase commit messages to their log, if this server is its primary. */
 export class TransactionRouter implements Commits {
   private readonly due = new Set<{ flush(): void }>();
   private groups = 0;
@@ -33,7 +33,7 @@ export class TransactionRouter implements Commits {
   constructor(
     private readonly host: LogHostWith<'running'>,
     private readonly primaryOf: (log: LogId) => Primary<TransactionLog> | null | undefined,
-    /** Distinguishes this process from all others. */
+    /** A name that is unique to this process, used as the prefix of group names. */
     private readonly name: string,
   ) {}
 
@@ -49,13 +49,13 @@ export class TransactionRouter implements Commits {
     return this.due.size > 0;
   }
 
-  /** Begins the groups that have gathered. */
+  /** Starts the groups of the transactions that were collected in this batch. */
   flush(): void {
     for (const lanes of this.due) lanes.flush();
     this.due.clear();
   }
 
-  /** Throws DamagedBucket. */
+  /** Passes the message to its log's coordinator or participant. Throws DamagedBucket. */
   deliver(message: CommitMessage): void {
     switch (message.type) {
       case 'voteRequest':
@@ -68,7 +68,7 @@ export class TransactionRouter implements Commits {
         this.partnerOf(message.coordinatorBucket)?.coordinator.onVote(message);
         break;
       case 'decide':
-        // A log that has ended still confirms, because its successor may wait for the coordinator.
+        // A log confirms even after its End entry, as its successor may wait for the coordinator.
         this.primaryFor(message.bucket)?.serving.participant.onDecide(message);
         break;
       case 'groupProbe':
@@ -83,7 +83,7 @@ export class TransactionRouter implements Commits {
     }
   }
 
-  /** Returns undefined once the log has ended. */
+  /** Returns the log that has the bucket; undefined if we are not its primary, or it logged End. */
   private partnerOf(bucket: BucketId): TransactionLog | undefined {
     const primary = this.primaryFor(bucket);
     return primary && !primary.state.ended ? primary.serving : undefined;

@@ -27,21 +27,21 @@ import {
   type ViewParameters,
 } from '../view/view.js';
 
-/** In a large cluster, loads change often, and each look at them takes time. */
+/** Minimum interval between load checks, ms. In a large cluster they are frequent and costly. */
 const SHARE_EVERY_MS = 10_000;
 const WEIGH_EVERY_MS = 60_000;
-/** A full learner drops its copy when the present records take less than this part of it. */
+/** A learner with a full disk drops its copy once the live records fall below this fraction. */
 const SHRUNK_PART = 0.9;
 
 const CHECK_SPACE_MS = 2000;
-/** A plan that did not fit is made again once its shortfall is below this share. */
+/** A plan that did not fit on the disks is redone once its shortfall falls below this fraction. */
 const SHORTFALL_SHARE = 0.9;
-/** Number of former tables to which an undone drain can return. */
+/** Number of former placement tables that are kept, so that a drain can be undone. */
 const FORMER_TABLES = 4;
 
 /**
- * Asks the placement policy where data should be, keeps the part of that which fits on the disks,
- * and founds and regroups logs for it.
+ * Gets the desired placement from the policy, keeps the part that fits on the disks, and creates,
+ * splits and merges logs for it.
  */
 export class Planner implements Planning {
   readonly regrouping: Regrouping;
@@ -50,7 +50,7 @@ export class Planner implements Planning {
   lacks = '';
   /** Set it to true when a server reports another load. */
   loadsChanged = false;
-  /** When the loads may be looked at again, monotonic ms. */
+  /** When the servers' loads may be checked again, monotonic ms. */
   private shareDueMs = -Infinity;
   /** When the sizes of ordered namespaces are compared again, monotonic ms. */
   private weighDueMs = -Infinity;
@@ -76,12 +76,12 @@ export class Planner implements Planning {
     this.homes = new HomeTables(draft);
   }
 
-  /** True while a plan is to come, or waits until logs are split. */
+  /** True while a plan is scheduled, or waits until logs are split. */
   get isWaiting(): boolean {
     return this.dueMs !== Infinity || this.regrouping.deferred > 0;
   }
 
-  /** Plans at that time; a later call moves it, so that several joins are one change. */
+  /** Schedules the next plan. A later call postpones it, so several joins cause one rebalance. */
   planAt(dueMs: number): void {
     this.dueMs = dueMs;
   }
@@ -90,14 +90,14 @@ export class Planner implements Planning {
     return now >= this.dueMs || this.loadsChanged;
   }
 
-  /** Does what is due. */
+  /** Makes the plan if it is due; otherwise rebalances the primaries by load. */
   act(now: number): void {
     if (now < this.dueMs) this.shareLoad(now);
     else if (this.draft.isFounded && !this.disks.isKnown) return;
     else if (replacePredecessors(this.draft, this.reports)) this.adopt();
   }
 
-  /** Leaves all data where it is. Returns true if a plan was to come. */
+  /** Cancels planning, so all data stays where it is. Returns true if a plan was pending. */
   forgetPlan(): boolean {
     const isWaiting = this.isWaiting || this.partial !== null;
     this.partial = null;
@@ -107,7 +107,10 @@ export class Planner implements Planning {
     return isWaiting;
   }
 
-  /** Plans for a command of an operator: the policy places all copies, also those of stand-ins. */
+  /**
+   * Plans after an operator's command. The policy places all copies, including temporary ones on
+   * servers that stand in for failed ones.
+   */
   readonly plan = (): void => {
     const present = targetsIn(this.draft.rows());
     this.formerTables = [present, ...this.formerTables].slice(0, FORMER_TABLES);
@@ -116,8 +119,8 @@ export class Planner implements Planning {
   };
 
   /**
-   * Plans after a drain was undone. Returns to the newest former table that has exactly the present
-   * servers. The view has the one from before the running change, also for another view leader.
+   * Plans after a drain was undone. Returns to the newest former table that has exactly the current
+   * servers. The table from before the running change is in the view, so it survives a failover.
    */
   planReturn(): void {
     const { draft, homes } = this;
@@ -142,13 +145,13 @@ export class Planner implements Planning {
     const { table, lacking } = disks.fit(wanted, servers, volumes);
     const holders = new Set(table.flat());
     for (const { ordinal } of servers) holders.delete(ordinal);
-    // Fewer servers want fewer copies, so the count alone would accept a drain that cannot finish.
+    // Fewer servers need fewer copies, so the count alone would accept a drain that cannot finish.
     const isStuck = draft.candidates().some(({ ordinal }) => holders.has(ordinal));
     if (!isStuck && lacking.replicas <= (this.partial?.planned.lacking.replicas ?? 0)) return null;
     return unchanged('NO_SPACE', shortageText(lacking, volumes));
   }
 
-  /** Refuses a table if the disks have no space for all of it. */
+  /** Returns a refusal if the table does not fit on the disks; otherwise null. */
   tableObjection(table: PlacementTable): OperatorRefusal | null {
     const { draft, disks } = this;
     const { lacking, displaced } = disks.fit(table, draft.members().filter(isExpected));
@@ -176,7 +179,10 @@ export class Planner implements Planning {
     }
   }
 
-  /** A plan alone would not do it, because a log that is to be split waits for its learners. */
+  /**
+   * Cancels the new copies on a server. A new plan would not, because a log that is to be split
+   * waits for its learners.
+   */
   private cancelCopies(server: Ordinal): void {
     const { draft } = this;
     this.regrouping.leaving.restore();
@@ -187,7 +193,7 @@ export class Planner implements Planning {
     }
   }
 
-  /** Makes the table for the present servers the target, as far as it fits. */
+  /** Makes the placement for the current servers the target, as far as it fits on the disks. */
   private adopt(previous?: PlacementTable): void {
     this.dueMs = Infinity;
     this.loadsChanged = false;
@@ -213,8 +219,8 @@ export class Planner implements Planning {
   }
 
   /**
-   * Gives buckets other primaries, according to the loads, but only if that moves no data. Waits
-   * until nothing else changes, because a log that ends voids copies of it that are under way.
+   * Moves primaries according to the servers' loads, but only if that moves no data. Waits until no
+   * other change runs, because splitting a log aborts the copies of it that are in progress.
    */
   private shareLoad(now: number): void {
     const { draft } = this;
@@ -247,7 +253,10 @@ export class Planner implements Planning {
     return bytes < SHRUNK_PART * (this.reports.get(server)?.bytes ?? 0);
   }
 
-  /** Frees full learners. In a healthy cluster at rest, evens out the bytes of the servers. */
+  /**
+   * Replans for full learners that `hasMissedDeletes`. In a healthy, idle cluster, also evens out
+   * the stored bytes of the servers.
+   */
   weigh(now: number): void {
     if (now < this.weighDueMs) return;
     this.weighDueMs = now + WEIGH_EVERY_MS;
@@ -261,7 +270,7 @@ export class Planner implements Planning {
     const isHealthy = (one: Ordinal): boolean =>
       draft.isUp(one) && slownessOf(draft.member(one)!) === undefined;
     if (!Array.from(draft.holders()).every(isHealthy)) return;
-    // Both sides of an exchange receive data.
+    // Servers swap buckets, so both receive data, and none may be full.
     if (Array.from(draft.holders()).some((one) => this.reports.get(one)?.isFull)) return;
     const table = evenBytes(targetsIn(draft.rows()), {
       bucketCount,
@@ -275,16 +284,16 @@ export class Planner implements Planning {
     this.change.plan();
   }
 
-  /** Founds a new pool: its buckets are empty, and on the present servers. */
+  /** Creates the logs of a new pool of buckets, empty and on the current servers. */
   foundPools(): void {
     const { draft, change } = this;
-    // The next plan does it.
+    // Without a first placement or without servers, the next plan creates them.
     if (!draft.isFounded || draft.candidates().length === 0) return;
     this.found(this.homes.place(draft.buckets));
     if (change.missing() > 0) change.repair();
   }
 
-  /** Makes logs for the buckets of the table that have none: one for those with equal targets. */
+  /** Creates logs for the table's buckets that have none. Buckets with equal targets share one. */
   private found(table: PlacementTable): void {
     const { draft } = this;
     const { bucketCount, minInSync } = draft.parameters;
@@ -303,12 +312,12 @@ function isWhole({ lacking, displaced }: Fitted): boolean {
   return lacking.replicas + displaced.replicas === 0;
 }
 
-/** Empty buckets count, too. */
+/** Returns the size of shortfalls. Replicas are added to bytes, so that empty buckets count. */
 function sizeOf(...all: Shortfall[]): number {
   return all.reduce((sum, { replicas, bytes }) => sum + replicas + bytes, 0);
 }
 
-/** True if the difference is worth a plan. A few more buckets at a time would never let it rest. */
+/** True if enough more fits to justify a new plan. The threshold prevents constant planning. */
 function fitsMore(now: Fitted, planned: Fitted): boolean {
   return (
     sizeOf(now.lacking) < SHORTFALL_SHARE * sizeOf(planned.lacking) ||
@@ -317,10 +326,13 @@ function fitsMore(now: Fitted, planned: Fitted): boolean {
   );
 }
 
-/** States what happens when one of two copies is away, and the alternative; else returns ''. */
+/**
+ * Returns a notice about what happens when one of two copies is down, and how to change that; '' if
+ * it does not apply.
+ */
 function choiceOfTwo(table: PlacementTable, parameters: ViewParameters): string {
   const { policy, replicaCount, minInSync } = parameters;
-  // More servers may be about to join.
+  // Uses the settings as well as the table, because more servers may be about to join.
   const isPlanned = policy === 'shards' ? table.some((set) => set.length < 2) : replicaCount === 2;
   const hasTwo = table.some((set) => set.length === 2);
   if (!isPlanned && !hasTwo) return '';

@@ -10,12 +10,12 @@ type Part = Pick<LogRow, 'buckets' | 'target'>;
 
 /**
  * Keeps one log for all buckets that the same servers hold (see `view/log-layout.ts`). A log whose
- * buckets are to go to different servers is divided before they move. Logs that have come to the
- * same servers are joined. Both take one view, which gives the buckets to new logs and names
- * the former ones (`LogRow.ending`). The replicas do the rest without the view leader (V3).
+ * buckets are to go to different servers is split before they move. Logs that are on the same
+ * servers are merged. Both take one view, which gives the buckets to new logs and names the former
+ * ones (`LogRow.ending`). The replicas do the rest without the view leader (V3).
  */
 export class Regrouping {
-  /** Where the last plan wants each bucket. Buckets that it lacks stay where they are. */
+  /** The target of each bucket in the last plan. Buckets without one stay where they are. */
   private table: PlacementTable = [];
 
   readonly leaving: LeavingReplicas;
@@ -45,7 +45,7 @@ export class Regrouping {
     });
   }
 
-  /** Gives each log the target of its buckets in the table, unless they are to part. */
+  /** Gives each log the target of its buckets in the table, unless the log must be split first. */
   plan(table: PlacementTable): void {
     const { draft } = this;
     this.table = table;
@@ -57,18 +57,18 @@ export class Regrouping {
     }
   }
 
-  /** Divides the logs whose buckets are to part. Returns true if there were any. */
+  /** Splits the logs whose buckets have different targets. Returns true if there were any. */
   divide(): boolean {
     this.leaving.settle((row) => this.parts(row));
     const parting: LogRow[] = [];
     for (const row of this.draft.rows()) {
-      // A sealed log has no primary that could end it, and its successors would have no seal.
+      // A sealed log has no primary to log its End entry, and its successors would have no seal.
       if (row.ending !== null || row.seal !== undefined || !this.parts(row)) continue;
       const waits = this.isRepairing(row) && this.awaitHealthyLearner(row);
       if (!waits) parting.push(row);
     }
-    // After a loss, one server ends all former logs of a group. Their best copies may be on
-    // different servers, so logs whose primary is down are divided separately (D6).
+    // After a loss, one server must close all former logs of a group. Their best copies may be on
+    // different servers, so logs whose primary is down are split separately (D6).
     const groups = groupsOf(parting, ({ log, replicas }) => {
       return this.draft.isUp(replicas[0] ?? 0) ? setOf(replicas) : `log ${log}`;
     });
@@ -78,7 +78,7 @@ export class Regrouping {
     return parting.length > 0;
   }
 
-  /** True if `partsOf` has several parts. Runs at each tick, so it builds none. */
+  /** True if the log must be split. Like `partsOf`, but allocates nothing, as it runs each tick. */
   private parts({ buckets, target }: LogRow): boolean {
     const { table } = this;
     if (buckets.length < 2 || table.length === 0) return false;
@@ -91,21 +91,21 @@ export class Regrouping {
 
   /**
    * True when the log lacks a replica, and a learner can become one. The learner may have the only
-   * other copy, and would have to give it up if the log was divided (D6).
+   * other copy, and would have to discard it if the log were split (D6).
    */
   private isRepairing(row: LogRow): boolean {
     if (onlyMoves(row)) return false;
     return learnersOf(row).some((learner) => {
-      // A probation may last for ever, and a move may be meant to relieve the slow server.
+      // A slow learner may be held back forever, and the move may be meant to relieve it.
       if (row.replicas.length > 1 && isHeldBack(this.draft.membership, row, learner)) return false;
       return this.draft.isUp(learner);
     });
   }
 
   /**
-   * Adds a server of the plan to the target if the log waits only for learners on probation, which
-   * may last for ever. These keep their copies until that server is in sync. Returns false if the
-   * plan has no healthy server for the log, so that waiting might never end.
+   * Adds a planned server to the target if the log waits only for slow learners (on probation),
+   * which may never be admitted. They keep their copies until that server is in sync. Returns false
+   * if the plan has no healthy server for the log, so that the wait might never finish.
    */
   private awaitHealthyLearner(row: LogRow): boolean {
     const { draft, table } = this;
@@ -127,9 +127,9 @@ export class Regrouping {
     this.table = [];
   }
 
-  /** Joins logs that have come to the same servers. Call when nothing is missing. */
+  /** Merges logs that are on the same servers. Call when no replica is missing. */
   join(): void {
-    // A division may wait for a learner on probation, which is not missing. Its plan must stay.
+    // A split may still wait for a slow learner, which does not count as missing. Keep its plan.
     if (this.draft.rows().some((row) => row.ending !== null || this.parts(row))) return;
     this.table = [];
     const groups = groupsOf(this.draft.rows(), (row) => this.placeOf(row, row));
@@ -140,7 +140,7 @@ export class Regrouping {
     }
   }
 
-  /** Makes one log for the buckets of a pool with one target. The rows have one replica set. */
+  /** Creates one log for each pool and target. All `former` logs have the same replica set. */
   private successorsOf(former: readonly LogRow[]): NewLog[] {
     const { replicas } = former[0]!;
     const buckets = former.flatMap((row) => {
@@ -157,20 +157,20 @@ export class Regrouping {
         replicas,
         target,
         floor: Math.max(...group.map((one) => one.row.floor)),
-        // Watches must learn that a former log has begun again.
+        // Keeps the newest epoch of an accepted loss, so that watches detect the lost history.
         founded: Math.max(...group.map((one) => one.row.founded)),
         before: isMoved ? formerTarget(row, target) : row.before,
       };
     });
   }
 
-  /** Buckets with the same one can share a log. */
+  /** Returns a grouping key. Buckets with the same key can share a log. */
   private placeOf({ replicas }: LogRow, { buckets: [first = 0], target }: Part): string {
     const pool = Math.floor(first / this.draft.parameters.bucketCount);
     return `${pool}/${setOf(replicas)}/${target.join()}`;
   }
 
-  /** Buckets of a log that are to stay together, and their target in the table. */
+  /** Groups the buckets of a log by their target in the table. */
   private partsOf({ buckets, target }: LogRow): Part[] {
     const { table } = this;
     const groups = groupsOf(buckets, (bucket) => (table[bucket] ?? target).join());
@@ -180,7 +180,7 @@ export class Regrouping {
   }
 }
 
-/** Equal for replica sets with the same primary, whatever the order of the others. */
+/** Returns a key that is equal for replica sets with the same primary and the same secondaries. */
 function setOf([primary, ...others]: readonly Ordinal[]): string {
   return [primary, ...others.toSorted((a, b) => a - b)].join();
 }

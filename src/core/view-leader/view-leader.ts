@@ -79,31 +79,31 @@ export type { LeaderStatus } from './status.js';
 export interface LeaderSettings extends DetectorSettings, FloorSettings {
   /** The settings of a new cluster; an existing one has them in its view, see `ClusterSettings`. */
   readonly parameters: ViewParameters;
-  /** Joins within this time are one change, ms (V6). */
+  /** Joins within this time cause one rebalance, ms (V6). */
   readonly joinWindowMs: number;
-  /** Hand-overs of buckets within this time are one epoch, ms (V6). */
+  /** Handovers of buckets within this time are published in one epoch, ms (V6). */
   readonly handoverWindowMs: number;
   /** Time after the start before a cluster is founded, ms: see `FoundingGuard`. Default: 0. */
   readonly foundingDelayMs?: number;
 }
 
-/** The servers as they are, for a preview of other settings. */
+/** The unchanged membership, for a preview of other settings. */
 const PRESENT: Supposition = { added: 0, without: [], only: null };
 
-/** Most rows whose primary is swapped in one epoch. */
+/** Most logs whose primary is changed in one epoch. */
 const SWAPS = 64;
 
 /**
  * The view leader as a synchronous state machine. It keeps two tables: which servers hold a bucket,
- * and which should. Their difference is the view change, so there is no other plan to lose. All
- * changes between two calls of `flush` make one epoch.
+ * and which should. Their difference is the remaining work, so there is no separate plan that a
+ * crash could lose. All changes between two calls of `flush` make one epoch.
  */
 export class ViewLeader {
-  /** Set it to report shares of resources outside of this machine, such as those of ports. */
+  /** Set by the driver: returns the use of resources outside this state machine, such as ports. */
   outerUsages: () => readonly Usage[] = () => [];
-  /** Set it to report where the live view leaders run, this one included. */
+  /** Set by the driver: returns where the live view leaders run, this one included. */
   viewLeaders: () => readonly FailureDomains[] = () => [];
-  /** Set it to report for how long this process has had unread input without a break, ms. */
+  /** Set by the driver: returns how long this process has continuously had unread input, ms. */
   backlogMs: () => number = () => 0;
   private readonly draft: NextView;
   private readonly detector: FailureDetector;
@@ -114,10 +114,10 @@ export class ViewLeader {
   /** Size of each bucket, as its primary reported it last. */
   private readonly census = new Map<BucketId, BucketCount>();
   private readonly sizes = new ReportedSizes();
-  /** Servers whose heartbeat stream has ended since they registered. */
+  /** Servers whose heartbeat stream has closed since they registered. */
   private readonly hungUp = new Set<Ordinal>();
   private readonly leaving = new Set<Ordinal>();
-  /** Servers that a broken link leaves as the only replica of a log at their next heartbeat. */
+  /** Servers that become the only replica of a log at their next heartbeat: see `settleLinks`. */
   private readonly remaining = new Set<Ordinal>();
   /** Delta from the previous view to the present one. */
   private lastDelta: ViewDelta | null = null;
@@ -126,15 +126,15 @@ export class ViewLeader {
   private newest: ViewUpdate | null = null;
   private readonly change: RebalanceProgress;
   private readonly planner: Planner;
-  /** Revision of the draft at which there was nothing left to do. */
-  /** Servers that should lead no log: see `BrokenLinks.followers`. */
+  /** Servers that should be the primary of no log: see `BrokenLinks.followers`. */
   private followers = new Set<Ordinal>();
+  /** Revision of the draft at which there was nothing left to do. */
   private settledAt = -1;
   private readonly reachability: Reachability;
   private readonly floors: WriteFloors;
   private readonly slow: SlowServers;
   private readonly seals: SealedLogs;
-  /** True while a replica that stops stays in a set: see `SealedLogs.isSettling`. */
+  /** True while a stopping replica is kept in a replica set: see `SealedLogs.isSettling`. */
   private isSettling = false;
   private brake = '';
   readonly founding: FoundingGuard;
@@ -212,7 +212,7 @@ export class ViewLeader {
       this.deaths.suspect(ordinal, false, now);
     }
     if (recovered === null) return;
-    // Resumes a plan that was due when the former process ended, but not one that was taken back.
+    // Resumes a plan that was due when the previous view leader exited, unless it was cancelled.
     if (!view.change.cancelled) this.planSoon(now);
   }
 
@@ -222,8 +222,8 @@ export class ViewLeader {
   }
 
   /**
-   * Registers a server that joins or comes back. `certificate`: name of its certificate, to which
-   * its id is bound from now on; null if the cluster has none.
+   * Registers a server that joins or returns. `certificate` is the name in its certificate, to
+   * which its id is bound from now on; null if the cluster has no certificates.
    */
   register(request: Registrant, certificate: string | null, now: number): RegisterAnswer {
     const known = this.draft.memberById(request.id);
@@ -261,9 +261,10 @@ export class ViewLeader {
     this.hungUp.delete(ordinal);
     this.deaths.heard(ordinal, now);
     if (!isLost) this.detector.heard(ordinal, now);
-    // Reports from before its restart do not count any more.
+    // The server has restarted, so its earlier reports and proposals are discarded.
     if (known?.incarnation !== incarnation || this.starts.get(ordinal) !== request.start) {
-      // An old disk repeats an incarnation. Its answer must have a pending admission nevertheless.
+      // A server with an old disk reuses an incarnation number. The view is changed anyway, so that
+      // the answer to its registration includes any pending admission.
       if (
         known?.incarnation === incarnation &&
         this.starts.has(ordinal) &&
@@ -293,7 +294,10 @@ export class ViewLeader {
     return { ok: true, ordinal, clusterId, view: this.draft.view };
   }
 
-  /** Call while a registration waits for the store, because the server sends no heartbeats yet. */
+  /**
+   * Call while a registration waits for the view store. It counts as a heartbeat, because the
+   * server sends none yet.
+   */
   onWaiting(server: Ordinal, now: number): void {
     if (this.draft.isUp(server)) this.detector.heard(server, now);
   }
@@ -304,16 +308,16 @@ export class ViewLeader {
     else this.onPaceReport({ from, report: message, reached: [] }, now);
   }
 
-  /** A heartbeat stream of the server ended. Call `flush` soon, which checks its port. */
+  /** Call when a server's heartbeat stream closes, and soon `flush`, which probes its port. */
   onStreamEnded(server: Ordinal, now: number): void {
     this.hungUp.add(server);
-    // A port that refused connections while heartbeats arrived proves nothing.
+    // If its port already refused connections while heartbeats arrived, a refusal proves no crash.
     if (!this.reachability.isFailing(server, now)) this.deaths.suspect(server, true, now);
   }
 
   /**
-   * An attempt to connect to a server ended; `why` it failed, or ''. Call `flush` soon, and
-   * after `refused` also `tick` when `TOGETHER_MS` have passed.
+   * Call with the result of an attempt to connect to a server. `why` is the error, or ''. Then call
+   * `flush` soon, and after `refused` also `tick` once `TOGETHER_MS` have passed.
    */
   onTriedToConnect(
     to: Ordinal,
@@ -329,7 +333,7 @@ export class ViewLeader {
     if (held && why === '') this.onPaceReport({ ...held, reached: [...held.reached, to] }, now);
   }
 
-  /** Returns `Registrant.start` of the server's process, if that sends heartbeats. */
+  /** Returns the start id (`Registrant.start`) of the server's process, if it sends heartbeats. */
   heardStart(server: Ordinal, now: number): number | undefined {
     const isHeard = !this.hungUp.has(server) && this.reachability.isAlive(server, now);
     return isHeard ? this.starts.get(server) : undefined;
@@ -361,17 +365,20 @@ export class ViewLeader {
     return { ok: false, code: 'TOO_FEW_SERVERS', message: supposed };
   }
 
-  /** `leaders`: all view leaders, this one included. */
+  /** Returns the status of a rolling upgrade. `leaders`: all view leaders, this one included. */
   upgrade(leaders: readonly LeaderBuild[]): UpgradeStatus {
     return upgradeOf(this.draft, leaders);
   }
 
-  /** Activates the newest protocol version, if the servers and these view leaders have it. */
+  /** Activates the newest protocol version, if all servers and these view leaders support it. */
   finalizeUpgrade(leaders: readonly LeaderBuild[]): Finalized {
     return finalize(this.draft, leaders);
   }
 
-  /** How long the next tick may wait while nothing changes. Only a lone server has no failover. */
+  /**
+   * How long the next tick may be delayed while idle, ms. Only a single server, which cannot fail
+   * over, allows a delay.
+   */
   get restMs(): number {
     return this.draft.view.members.size === 1 ? this.settings.downAfterMs / 4 : 0;
   }
@@ -396,7 +403,7 @@ export class ViewLeader {
     else this.floors.restart();
   }
 
-  /** Advances the view change, and finishes hand-overs. */
+  /** Advances the view change, and finishes handovers. */
   private settle(): void {
     if (this.planner.regrouping.divide() && this.change.missing() > 0) this.change.plan();
     const { revision } = this.draft;
@@ -413,7 +420,7 @@ export class ViewLeader {
     }
   }
 
-  /** Ends a batch: what changed becomes one new epoch, when it is due. */
+  /** Finishes a batch of inputs: publishes the changes as one new epoch, if that is due. */
   flush(now: number, wallMs: number, outbox: LeaderOutbox): void {
     this.wallOffsetMs = wallMs - now;
     this.flushedMs = now;
@@ -428,7 +435,7 @@ export class ViewLeader {
     this.forgetPast(this.draft.view);
   }
 
-  /** Drops what is known of servers and namespaces that are gone. */
+  /** Drops the state of servers and namespaces that the view no longer lists. */
   private forgetPast(view: View): void {
     dropForgotten(view, this.reports, this.starts, this.hungUp, this.leaving, this.remaining);
     const { detector, deaths, skews, reachability, slow } = this;
@@ -437,7 +444,7 @@ export class ViewLeader {
     this.sizes.forgetDeleted(view);
   }
 
-  /** Returns the update of a server with that epoch to the present view. */
+  /** Returns the message that brings a server from `epoch` to the current view. */
   updateFor(epoch: Epoch): ViewUpdate {
     const last = this.lastDelta;
     if (last?.fromEpoch !== epoch) return this.wholeView();
@@ -475,7 +482,7 @@ export class ViewLeader {
     });
   }
 
-  /** Returns the records of a bucket, if a primary has reported them to this view leader. */
+  /** Returns the number of records in a bucket, if its primary has reported it. */
   recordsIn(bucket: BucketId): number | undefined {
     return this.census.get(bucket)?.records;
   }
@@ -513,7 +520,7 @@ export class ViewLeader {
     if (this.draft.noteBusy(from, beat.isBusy)) this.planner.loadsChanged = true;
     const notice = this.reachability.notice(member, now);
     if (notice !== '') outbox.send(from, { type: 'notice', message: notice });
-    // Replicas that are down may have stayed only until this one was verified.
+    // Replicas that are down may have been kept only until this server finished its log check.
     const isNews = before?.epoch !== beat.epoch;
     if (this.isSettling) this.takeOutDown();
     else if (isNews || before.unverified.length !== beat.unverified.length) this.takeOutDown(from);
@@ -527,7 +534,7 @@ export class ViewLeader {
       this.detector.heard(from, now);
       if (member.state !== MemberState.Up) this.welcomeBack(member, now);
     }
-    // Every update was sent when it was made, so a server that is behind twice has missed it.
+    // Every update is sent at once, so a server that reports the same old epoch twice missed one.
     const isBehind = beat.epoch < this.draft.view.epoch && beat.epoch === before?.epoch;
     if (isBehind) outbox.send(from, this.updateFor(beat.epoch));
   }
@@ -535,20 +542,20 @@ export class ViewLeader {
   private onPaceReport(finding: Finding, now: number): void {
     const { revision } = this.draft;
     this.slow.onReport(finding, now, now + this.wallOffsetMs);
-    // The effects on the view change share the epoch.
+    // Settles now, so that the effects on the view change go into the same epoch.
     if (this.draft.revision !== revision) this.settle();
   }
 
   private onReconfigure(from: Ordinal, request: Reconfigure, now: number): void {
     const { log, bucketEpoch, admit } = request;
-    // A request for a new log shows that it has begun. A former log only asks for evictions.
+    // A request for a new log proves that it has started. A split or merged log only evicts.
     this.draft.begin(log);
     const ending = request.evict === NOBODY ? [] : this.draft.rows();
     const row = this.draft.row(log) ?? ending.find((one) => follows(one, log));
     const { isUp, parameters } = this.draft;
-    // A view leader that has just started may have a dead server as up.
+    // Requires a heartbeat, because a view leader that just started may list a dead server as up.
     const isHere = (ordinal: Ordinal): boolean => isUp(ordinal) && this.reports.has(ordinal);
-    // The sender cannot have caught up a learner that only the draft has.
+    // The sender cannot have caught up a learner that is only in the unpublished draft.
     const isLearner = (one: LogRow): boolean =>
       learns(one, admit) && learns(this.draft.view.logs.get(one.log) ?? one, admit);
     const stale =
@@ -558,7 +565,7 @@ export class ViewLeader {
       row.replicas[0] !== from ||
       request.recordsSent !== request.recordsTaken ||
       (admit !== NOBODY && !(isLearner(row) && isHere(admit)));
-    // The view that made it stale is on its way to the sender.
+    // No answer is needed: the sender will receive the view that made the request stale.
     if (stale) return;
     // Writes wait for this admission while the set is too small, or has a slow replica.
     const isUrgent = row.replicas.filter(this.slow.isFit).length < row.floor;
@@ -591,9 +598,9 @@ export class ViewLeader {
   }
 
   /**
-   * Takes servers out of a replica set, unless the only one that is left has not compared its log
-   * since it started, or may have died together with the others. To exclude that, it must have the
-   * view in which they are down.
+   * Restricts a change that leaves only one replica. That replica must have checked its log since
+   * it started, and must not have crashed together with the others. It proves the latter by
+   * reporting the view in which they are down.
    */
   private shrunk(row: LogRow, change: RowChange | null): RowChange | null {
     const { draft, reports } = this;
@@ -605,8 +612,8 @@ export class ViewLeader {
   }
 
   /**
-   * Leaves a set to a restarted server whose other replicas stay away, if it can compare its log
-   * with a learner that has followed the same primary: see `LogCheck`.
+   * Makes a restarted server the only replica of a log whose other replicas stay down, if it can
+   * check its log against a learner that followed the same primary: see `LogCheck`.
    */
   private recoverWithLearner(log: LogId, server: Ordinal, now: number): void {
     const { draft, reports } = this;
@@ -676,7 +683,7 @@ export class ViewLeader {
     return Math.min(this.detector.silentMs(server, now), this.reachability.silentMs(server, now));
   }
 
-  /** Says how a server has failed. `isDead`: its port refuses connections. */
+  /** Describes how a server has failed. `isDead`: its port refuses connections. */
   private failureOf(server: Ordinal, isDead: boolean, now: number): string {
     if (this.reachability.lost.has(server)) return 'cannot be reached';
     // It may have stopped cleanly before this view leader began.
@@ -685,7 +692,7 @@ export class ViewLeader {
     return `is down: no heartbeat for ${(this.detector.silentMs(server, now) / 1000).toFixed(1)} s`;
   }
 
-  /** True if this recent epoch reacts to a fault. */
+  /** True if this recent epoch was caused by a fault. */
   isFault(epoch: Epoch): boolean {
     return this.draft.isFault(epoch);
   }
@@ -701,7 +708,7 @@ export class ViewLeader {
     });
   }
 
-  /** Returns a test of whether a server that is up could take copies in the place of another. */
+  /** Returns a predicate: true if a server that is up could take over a given server's copies. */
   private replaceability(): (server: Ordinal) => boolean {
     const { draft } = this;
     const [all, rows] = [draft.candidates(), draft.rows()];
@@ -712,7 +719,7 @@ export class ViewLeader {
     };
   }
 
-  /** Time until `detect` replaces the server; Infinity if it would not as things are. */
+  /** Time until `detect` replaces the server, ms; Infinity if it currently would not. */
   private replacedInMs(server: Ordinal, now: number): number {
     const isDown = this.draft.member(server)?.state === MemberState.Down;
     if (!isDown || this.brake !== '' || !this.replaceability()(server)) return Infinity;
@@ -734,9 +741,9 @@ export class ViewLeader {
   }
 
   /**
-   * Takes out one of two replicas without a link, because they cannot serve together. A set is left
-   * to one server only when its heartbeat arrives (`heard`), because it may have died since the
-   * last one, and a replica that leaves during a move deletes its copy (D2).
+   * Removes one of two replicas that cannot reach each other. If only one replica would remain,
+   * this waits for its next heartbeat (`heard`): it may have crashed since the last one, and a
+   * replica that is removed during a move deletes its copy (D2).
    */
   private settleLinks(now: number, heard = NOBODY): void {
     const broken = this.reachability.brokenLinks(now);
@@ -757,11 +764,14 @@ export class ViewLeader {
   private readonly mayLead = (server: Ordinal): boolean =>
     this.slow.isFit(server) && !this.followers.has(server);
 
-  /** Hands over the logs of one end of each link that stays cut, so that transactions continue. */
+  /**
+   * If the link between two primaries stays down, moves the logs of one of them to other primaries,
+   * so that transactions can continue.
+   */
   private separatePrimaries(now: number): void {
     const { draft } = this;
     const broken = this.reachability.brokenLinks(now, this.settings.downAfterMs);
-    // `tidy` gives the logs back.
+    // Makes `settle` run `tidy`, which restores the planned primaries once the link is back.
     if (this.followers.size > 0) this.settledAt = -1;
     this.followers = broken.followers(broken.any ? draft.rows() : []);
     if (this.followers.size === 0) return;
@@ -774,7 +784,7 @@ export class ViewLeader {
     }
   }
 
-  /** Returns false if the server is on another machine: see `renamedWith`. */
+  /** Applies a new name of the server's machine. False if the server moved: see `renamedWith`. */
   private renameMachine(known: Member, machine: string): boolean {
     const isPresent = (server: Ordinal): boolean => this.starts.has(server) && this.isLive(server);
     const renamed = renamedWith(known, machine, this.draft.members(), isPresent);
@@ -783,7 +793,7 @@ export class ViewLeader {
   }
 
   private welcome(member: Member, now: number): void {
-    // A process that had this address has ended, unless it reports again.
+    // A former server at this address is assumed to have exited, unless it reports again.
     for (const former of this.draft.members()) {
       if (isSuccessor(member, former)) this.reports.delete(former.ordinal);
     }
@@ -791,24 +801,24 @@ export class ViewLeader {
     this.planSoon(now);
   }
 
-  /** Marks a server as up that was down or replaced. It catches up where it is wanted. */
+  /** Marks a server as up that was down or replaced. It catches up on the logs that target it. */
   private welcomeBack(member: Member, now: number): void {
     const up = { ...member, state: MemberState.Up };
     this.draft.setMember(up, `server ${member.ordinal} is back`);
     this.settleRows();
-    // One without data was down while the cluster was founded.
+    // A server without data was down when the first placement was made, so it needs a new plan.
     const isOut = !this.draft.holders().has(member.ordinal);
     if (member.state === MemberState.Replaced || isOut) this.planSoon(now);
   }
 
-  /** Brings every row in line with the servers that are up. */
+  /** Updates all replica sets and proposals to the servers that are up. */
   private settleRows(): void {
     this.takeOutDown();
     this.draft.voidProposals((learner) => !this.draft.isUp(learner));
     if (this.change.missing() > 0) this.change.repair();
   }
 
-  /** Takes servers that are down out of the replica sets: of all, or those with `replica`. */
+  /** Removes servers that are down from all replica sets, or only from those with `replica`. */
   private takeOutDown(replica = NOBODY): void {
     this.isSettling = false;
     for (const row of this.draft.rows()) {
@@ -830,8 +840,8 @@ export class ViewLeader {
   }
 
   /**
-   * Finishes hand-overs: makes the wanted servers primary, and removes unwanted replicas. True when
-   * there was nothing to do.
+   * Finishes handovers: makes the planned servers primary, and removes surplus replicas. Returns
+   * true if there was nothing to do.
    */
   private tidy(): boolean {
     let [swaps, waits] = [0, false];
@@ -851,8 +861,8 @@ export class ViewLeader {
   }
 
   /**
-   * True if the replicas that stay need no record from this one (M2; see `CopyRelease`). A server
-   * with a full disk stops writes, so it leaves at once, and keeps its copy until then.
+   * True if the remaining replicas need no record from this one (M2; see `CopyRelease`). A server
+   * with a full disk blocks writes, so it leaves at once, but keeps its copy until it is released.
    */
   private isReleased(row: LogRow, server: Ordinal): boolean {
     const { draft } = this;
@@ -860,7 +870,7 @@ export class ViewLeader {
     const report = this.reports.get(server);
     if (report === undefined || draft.view.logs.get(row.log) !== row) return false;
     if (report.epoch < draft.epochOf(row.log)) return false;
-    // Lost records keep the copy on its disk, but must not keep the move from ending (M1).
+    // A copy that is kept because of lost records must not prevent the move from finishing (M1).
     return !report.unreleased.includes(row.log) || report.keptForDamage.includes(row.log);
   }
 

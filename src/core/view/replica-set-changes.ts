@@ -2,7 +2,7 @@ import { crowding, type FailureDomains } from './failure-domains.js';
 import { NOBODY, type Ordinal } from '../common/ids.js';
 import { type LogRow, learnersOf } from './view.js';
 
-/** A row after a change; `sets`: its replica set changed, so it needs a new epoch. */
+/** A log's row after a change. `sets` is true if the change needs a new bucket epoch. */
 export interface RowChange {
   readonly replicas: readonly Ordinal[];
   readonly target: readonly Ordinal[];
@@ -12,7 +12,7 @@ export interface RowChange {
   readonly before?: readonly Ordinal[];
 }
 
-/** After this time, a recovery relies on a learner instead of a replica that is down. */
+/** After a replica has been down for this time, ms, a recovery relies on a learner instead. */
 export const ABSENT_MS = 10_000;
 
 type IsUp = (ordinal: Ordinal) => boolean;
@@ -29,9 +29,8 @@ export function withoutDown(row: LogRow, isUp: IsUp): RowChange | null {
 }
 
 /**
- * Prevents that a replica which has restarted, and was not compared with another one since, is the
- * only one left, because its disk may be an old copy. Another replica stays instead, if one can;
- * otherwise the set stays as it is, and waits.
+ * Prevents a restarted replica that has not checked its log from becoming the only one, because its
+ * disk may be an old copy. A verified replica stays instead; without one, the set is unchanged.
  */
 export function withVerified(
   row: LogRow,
@@ -44,7 +43,7 @@ export function withVerified(
   return other === undefined ? null : { ...change, replicas: [other] };
 }
 
-/** Removes a replica that lost entries which no log has any more; `admit` may take its place. */
+/** Removes a replica that lost entries which no log retains. `admit` may take its place. */
 export function withoutEvicted(row: LogRow, evict: Ordinal, admit: Ordinal): RowChange | null {
   const { target, floor } = row;
   const rest = row.replicas.filter((ordinal) => ordinal !== evict);
@@ -53,8 +52,8 @@ export function withoutEvicted(row: LogRow, evict: Ordinal, admit: Ordinal): Row
 }
 
 /**
- * True when a server that is up could take a copy in the place of `server`. If all of them hold its
- * buckets anyway, its own copies are better than none, and the cluster only waits for it.
+ * True when a server that is up could take a copy in place of `server`. If all of them already hold
+ * its buckets, replacing it gains nothing, so the cluster waits for it to return.
  */
 export function isReplaceable(
   rows: Iterable<Pick<LogRow, 'target'>>,
@@ -70,7 +69,7 @@ export function isReplaceable(
   return !isWanted;
 }
 
-/** True when a proposal to admit `server` to this row could be under way. */
+/** True if `server` is a learner of this log, so a proposal to admit it may be in flight. */
 export function learns(row: LogRow, server: Ordinal): boolean {
   return learnersOf(row).includes(server);
 }
@@ -84,8 +83,9 @@ export function withTarget(row: LogRow, target: readonly Ordinal[]): RowChange |
 }
 
 /**
- * Returns `before` for a row with another target. A further move of a log that has arrived begins
- * at its present servers, because the former ones delete their copies (M2), and so need space (M4).
+ * Returns `before` for a row that gets a new target. If the log has completed its previous move,
+ * that is its current target, because the earlier servers delete their copies (M2), and would need
+ * space to take them back (M4).
  */
 export function formerTarget(row: LogRow, target: readonly Ordinal[]): readonly Ordinal[] {
   const hasArrived = learnersOf(row).length === 0;
@@ -94,10 +94,10 @@ export function formerTarget(row: LogRow, target: readonly Ordinal[]): readonly 
 }
 
 /**
- * Admits a learner that has caught up: the compare-and-set of a hand-over. Replicas that are not in
- * the target leave in the same change, as far as the set stays as large as the target and as writes
- * need it (D2). Those that crowd the new replicas leave first, so that a move does not gather the
- * copies in one failure domain (H3).
+ * Admits a learner that has caught up to the replica set. Replicas outside the target leave in the
+ * same change, provided that the set stays as large as the target and as writes need (D2). Those
+ * that share failure domains with the new replicas leave first, so that a move does not concentrate
+ * the copies in one domain (H3).
  */
 export function withAdmitted(
   row: LogRow,
@@ -119,7 +119,7 @@ export function withAdmitted(
     members.push(extra.shift()!);
   }
   const floor = Math.max(row.floor, Math.min(minInSync, members.length));
-  // While a replica is missing, the present primary stays, because it copies the data to learners.
+  // While a replica is missing, the current primary stays, because it catches up the learners.
   if (wanted.length < size && extra.includes(present ?? NOBODY)) members.push(present ?? NOBODY);
   const first = members[0] === target[0] && isUp(target[0] ?? 0) ? members[0] : present;
   const primary = first !== undefined && members.includes(first) ? first : members.find(isUp);
@@ -127,7 +127,7 @@ export function withAdmitted(
   return { replicas, target, floor, sets: true };
 }
 
-/** When all targets are replicas: removes the others and makes the wanted server primary. */
+/** Once all targets are in sync, removes the other replicas and makes the first target primary. */
 export function tidied(row: LogRow, isUp: IsUp): RowChange | null {
   const { target, replicas } = row;
   const head = target[0];

@@ -7,56 +7,57 @@ import type { Namespace } from './namespace.js';
 export * from './member.js';
 
 /**
- * A replicated log: the buckets whose writes it orders, and the servers that hold these, and that
- * should. Immutable; a change makes a new row.
+ * The view's entry for one replicated log: the buckets whose writes it orders, the servers that
+ * hold them, and the servers that should. Immutable; a change makes a new row.
  */
 export interface LogRow {
   readonly log: LogId;
-  /** In ascending order, and all of one pool. They do not change: other buckets, another log. */
+  /** In ascending order, and all of one pool. Fixed: a split or merge creates new logs. */
   readonly buckets: readonly BucketId[];
-  /** The epoch at which `replicas` last changed. */
+  /** The bucket epoch: the epoch at which `replicas` last changed. */
   readonly epoch: Epoch;
   /** In-sync replicas, primary first. Never empty once the cluster is founded (D6). */
   readonly replicas: readonly Ordinal[];
   /** What the placement policy wants, primary first. Members not in `replicas` are learners. */
   readonly target: readonly Ordinal[];
-  /** In-sync replicas a write needs (D2). */
+  /** Minimum number of in-sync replicas for a write (D2). */
   readonly floor: number;
-  /** Copies from before this epoch are void, because the loss of the data was accepted (D6). */
+  /** Epoch of the last accepted data loss. Copies from before it are invalid (D6). */
   readonly founded: Epoch;
   /** Target before the last move in the running view change; empty if there was none. */
   readonly before: readonly Ordinal[];
   /**
-   * Former logs that the replicas must end before this log begins; null once the view leader knows
-   * that they have ended. Rows that name the same ones have the same replicas and the same epoch.
+   * After a split or merge, the former logs, which must commit their End entries before this log
+   * starts; null once the view leader knows that they have. Rows that name the same former logs
+   * have the same replicas and the same epoch.
    */
   readonly ending: readonly EndingLog[] | null;
   /** Absent unless the last replicas were stopped cleanly, and the log has not served since. */
   readonly seal?: Seal | undefined;
 }
 
-/** The end of a log, as its primary reported it at a clean stop: see `view/seals.ts`. */
+/** The last entry of a log, as its primary reported it at a clean stop: see `view/seals.ts`. */
 export interface Seal {
   readonly log: LogId;
   /** Sequence and ballot of the last entry. */
   readonly last: Sequence;
   readonly ballot: Ballot;
-  /** The empty entries at the end, oldest first. A copy that lacks only these appends them. */
+  /** The trailing entries without data, oldest first. A copy that lacks only these appends them. */
   readonly empties: readonly EmptyEntry[];
-  /** The other servers of the last replica set that had several. Only messages use them. */
+  /** The other servers of the last replica set that had several. Only for display. */
   readonly mates: readonly Ordinal[];
   /** True when the only replica may serve by now: it was given the log, or it has returned. */
   readonly resumed: boolean;
 }
 
-/** A Begin entry that changes only the clock and the version, with the ballot before it. */
+/** A Begin entry that changes only the clock and the version, with the previous entry's ballot. */
 export interface EmptyEntry {
   readonly previousBallot: Ballot;
   readonly version: Version;
   readonly atMs: number;
 }
 
-/** A log whose buckets the view has given to other logs, with the target that it had last. */
+/** A log that was split or merged, with its last target. */
 export type EndingLog = Pick<LogRow, 'log' | 'buckets' | 'target'>;
 
 /** The numbers are those of `ViewChangePhase` on the wire. */
@@ -64,32 +65,32 @@ export const ChangePhase = { None: 0, Prime: 1, Move: 2, Done: 3 } as const;
 export type ChangePhase = (typeof ChangePhase)[keyof typeof ChangePhase];
 
 /**
- * The running view change, or the last one. It is part of the view, so that its counts outlive the
- * view leader's process (V4). The counts cover data that has been handed over.
+ * The running rebalance, or the last one. It is part of the view, so that its counts survive a
+ * restart of the view leader (V4). The counts cover data that has been handed over.
  */
 export interface ViewChange {
-  /** The epoch that began it. */
+  /** The epoch in which it started. */
   readonly number: Epoch;
-  /** The epoch of the newest plan in it. */
+  /** The epoch of its newest plan. */
   readonly planned: Epoch;
-  /** prime: the servers count what they will send · move: they send · done: all counts match */
+  /** Prime: the servers count what they will send. Move: they send it. Done: all counts match. */
   readonly phase: ChangePhase;
-  /** It is being taken back: the buckets return to the servers that they had before. */
+  /** True if it is being rolled back: the buckets return to their previous servers. */
   readonly cancelled: boolean;
   readonly replicasPlanned: number;
   readonly replicasMoved: number;
   /** Fewest replicas that any plan with the same loads could move. */
   readonly replicasLeast: number;
-  /** The sums of the message vectors when it started. */
+  /** Records and bytes that the servers expected to send when it started. */
   readonly recordsExpected: number;
   readonly bytesExpected: number;
   /** Records as counted by the senders, and by the receivers. */
   readonly recordsSent: number;
   readonly recordsTaken: number;
   readonly bytesSent: number;
-  /** Wall clock of the view leader, ms; for people. */
+  /** Start time on the view leader's wall clock, ms. Only for display. */
   readonly beganAtMs: number;
-  /** 0 while it runs. */
+  /** Finish time; 0 while it runs. */
   readonly endedAtMs: number;
 }
 
@@ -123,19 +124,22 @@ export interface ViewParameters {
   /** See `replication/primary-lease.ts`. `graceMs` exceeds `leaseMs` by the clock drift bound. */
   readonly leaseMs: number;
   readonly graceMs: number;
-  /** Bytes per second that one server may fetch for a move; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch for a move; 0: adapts to the clients' latency. */
   readonly rebalanceRateBytes: number;
   /** Buckets are not moved between servers; lost replicas are still rebuilt. */
   readonly rebalancePaused: boolean;
-  /** Least wait for a replica after which it counts as slow; 0: no server ever does. */
+  /** A replica counts as slow once commits wait this long for it, ms; 0 disables the detection. */
   readonly slowAfterMs: number;
   /** `Namespace.maxBytes` of the namespace `default`, which views do not list. */
   readonly defaultMaxBytes?: number;
-  /** New versions, and the revisions of new namespaces, are higher (B1, D6). It never falls. */
+  /** New versions, and the revisions of new namespaces, exceed this (B1, D6). It never falls. */
   readonly versionFloor?: number;
-  /** Instant of the last good backup, in ms since 1970. */
+  /** Time of the last successful backup, in ms since 1970. */
   readonly backupMs?: number;
-  /** All holders have absorbed the servers removed up to this epoch: see `absorption.ts`. */
+  /**
+   * All replicas have absorbed the causal writes of the servers that were removed up to this epoch:
+   * see `absorption.ts`.
+   */
   readonly absorbedEpoch?: Epoch;
   /** See `protocolOf`. */
   readonly protocol?: number;
@@ -151,19 +155,19 @@ export interface View {
   readonly members: ReadonlyMap<Ordinal, Member>;
   /** For each bucket, the row of its log; empty until the cluster is founded. */
   readonly rows: readonly LogRow[];
-  /** These rows by log. */
+  /** The same rows, by log id. */
   readonly logs: ReadonlyMap<LogId, LogRow>;
   readonly change: ViewChange;
-  /** Namespaces by number, without the one that has no name. */
+  /** Namespaces by number, except `default`. */
   readonly namespaces: ReadonlyMap<number, Namespace>;
   readonly users: Users;
-  /** Why this epoch was made, for people. */
+  /** Why this epoch was made. Only for display. */
   readonly reason: string;
-  /** Wall clock of the view leader, ms; for people. */
+  /** Creation time on the view leader's wall clock, ms. Only for display. */
   readonly atMs: number;
 }
 
-/** Before the first view: an epoch that every real one exceeds. */
+/** Placeholder until the first view arrives. Its epoch 0 is below every real one. */
 export const NO_VIEW: View = {
   clusterId: '',
   epoch: 0,
@@ -197,7 +201,7 @@ export interface ViewDelta {
   readonly toEpoch: Epoch;
   readonly parameters: ViewParameters | null;
   readonly members: readonly Member[];
-  /** Logs that are new or changed. A new log takes its buckets from others, which end with that. */
+  /** Logs that are new or changed. A new log takes its buckets from others, and replaces them. */
   readonly rows: readonly LogRow[];
   readonly change: ViewChange | null;
   /** All namespaces; null: unchanged. */
@@ -235,8 +239,8 @@ export function applyDelta(view: View, delta: ViewDelta): View | null {
 }
 
 /**
- * Drops the absorbed servers that were not among the last `KEPT_REMOVED` to be removed. Those that
- * a row names stay, and so does the highest ordinal, from which the next ones continue.
+ * Drops removed servers whose writes are absorbed, except the last `KEPT_REMOVED`. Those that a row
+ * names stay, and so does the highest ordinal, because new ordinals continue from it.
  */
 function forgetRemoved({
   members,
@@ -256,11 +260,11 @@ function forgetRemoved({
   }
 }
 
-/** What a view knows about the servers that it has forgotten. */
+/** Bounds that describe the removed servers which a view no longer lists. */
 interface Forgotten {
-  /** Their ordinals are lower. */
+  /** All of them have a lower ordinal than this. */
   readonly highest: Ordinal;
-  /** They were removed before this epoch; 0 if there are none. */
+  /** All of them were removed before this epoch; 0 if there are none. */
   readonly before: Epoch;
 }
 
@@ -298,7 +302,7 @@ export function removedBy(view: View, server: Ordinal): Epoch {
   return Math.min(forgottenIn(view).before, view.parameters.absorbedEpoch ?? 0);
 }
 
-/** Deletes the entries of forgotten servers. Each table by server needs that with new views. */
+/** Deletes the entries of forgotten servers. Call with each new view, for every table by server. */
 export function dropForgotten(
   view: Pick<View, 'members'>,
   ...tables: (Map<Ordinal, unknown> | Set<Ordinal>)[]
@@ -308,7 +312,7 @@ export function dropForgotten(
   }
 }
 
-/** Enters the rows of logs into a table by bucket. Null when a bucket has no log then. */
+/** Builds the tables by bucket and by log from changed rows. Null if a bucket has no log. */
 export function tableOf(
   changed: Iterable<LogRow>,
   before: readonly LogRow[] = [],
@@ -353,7 +357,7 @@ export function isGivenUp(view: View, server: Ordinal): boolean {
   return removedBy(view, server) > 0;
 }
 
-/** Returns the members that have not left. One that is down may be cut off, and still serve. */
+/** Returns the members that have not left. One that is down may be partitioned, and still serve. */
 export function remainingMembers({ members }: View): Member[] {
   return Array.from(members.values()).filter((member) => !hasLeft(member));
 }
@@ -384,8 +388,8 @@ export function isNewTo({ replicas, target, before }: LogRow, server: Ordinal): 
 }
 
 /**
- * False when a server that stops has nothing to wait for: the view leader has noted that it is
- * down, and no log of which it still is a replica has another one that is up.
+ * True while a stopping server should wait: the view still lists it as up, or it is still a replica
+ * of a log that has another replica that is up.
  */
 export function isAwaited(view: View, server: Ordinal): boolean {
   const isServed = (replica: Ordinal): boolean => isUp(view, replica);

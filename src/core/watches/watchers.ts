@@ -42,16 +42,16 @@ class RecentChanges implements Cache {
   }
 }
 
-/** A request that waits for a change of its keys. */
+/** A long poll that waits for a change of its keys. */
 export interface Watcher {
   readonly request: number;
   readonly operation: Operation;
   readonly space: Space;
   readonly range: KeyRange;
-  /** Everything up to this revision was looked at. */
+  /** The watcher's position: it needs no change up to this revision. */
   after: Revision;
   readonly untilMs: number;
-  /** The answer also has the versions that each transaction replaced. */
+  /** True if the answer also has the versions that each transaction replaced. */
   readonly wantsPrevious?: boolean;
   /** The parts of the range that it needs. Default: all. */
   readonly within?: RangeList | undefined;
@@ -72,25 +72,25 @@ export function changeIn(change: Change, range: KeyRange, within?: RangeList): C
   return own.length === change.versions.length ? change : { ...change, versions: own };
 }
 
-/** Returns what a transaction counts as, in memory and in an answer. */
+/** Returns the estimated size of a transaction, in memory and in an answer. */
 export function bytesOfChange({ versions, deleted }: Change): number {
   return countedBytes(versions) + (deleted === undefined ? 0 : bytesOfRanges(deleted));
 }
 
-/** A range is kept for this time after its last request would have ended, ms. */
+/** A watched range is kept for this time after its last request's wait expires, ms. */
 const KEPT_MS = 5000;
-/** Most transactions that are noted for one range. */
+/** Most revisions that are recorded for one range. */
 const MOST_NOTED = 128;
-/** Most ranges without a waiting request that note one transaction. Further ones are removed. */
+/** Most ranges without a waiting request that record one transaction. Further ones are removed. */
 const MOST_IDLE = 256;
-/** Memory of a range beside its keys, with all that may be noted. */
+/** Estimated memory of a range with `MOST_NOTED` revisions, excluding its keys. */
 const RANGE_BYTES = 500 + 8 * MOST_NOTED;
 
 /** A range that is watched. All its watchers share it, and it stays between their requests. */
 interface WatchedRange {
   readonly range: KeyRange;
   waiting: Watcher[];
-  /** All transactions after `since` that changed its keys, in order. */
+  /** The revisions of all transactions after `since` that changed its keys, in order. */
   readonly changed: Revision[];
   since: Revision;
   untilMs: number;
@@ -103,8 +103,8 @@ interface Watched {
 }
 
 /**
- * Returns the changes of keys of the range, up to `newest`. A large answer ends early, but never
- * within a transaction; `upTo` is its end.
+ * Returns the changes of keys in the range, up to `newest`. A large answer is truncated, but never
+ * within a transaction; `upTo` is the last revision that it covers.
  */
 export function pageOf(
   changes: readonly Change[],
@@ -127,16 +127,16 @@ export function pageOf(
 
 /**
  * Watchers of ordered namespaces, and of logs with hashed keys. A watcher is a position, not a
- * queue: a request that waits for the next change, and then begins again after it (W1). In between,
- * the numbers of the transactions that changed its keys are noted, so that nothing is searched for
- * it. As a cache, this has the ranges without a waiting request; the others count as watches.
+ * queue: its request waits for the next change, and its next request continues from there (W1).
+ * Between the requests, the revisions that changed its range are recorded, so no search is needed.
+ * Idle ranges count towards the cache budget; ranges with a waiting request count as watches.
  */
 export class Watchers implements Cache {
   bytes = 0;
   private readonly spaces = new Map<Key, Watched>();
   /** Number of requests that wait. */
   private waiting = 0;
-  /** By namespace. */
+  /** The recent transactions of each namespace, by its prefix. */
   private readonly recent = new Map<Key, RecentChanges>();
 
   constructor(
@@ -153,7 +153,7 @@ export class Watchers implements Cache {
     return this.spaces.has(prefix);
   }
 
-  /** Lets a watcher wait that has seen the newest transaction, or begins after a later one. */
+  /** Parks a watcher whose position is at or beyond the newest transaction. */
   add(watcher: Watcher, newest = watcher.after): void {
     const { range, waiting } = this.rangeFor(watcher, newest);
     if (waiting.length === 0) this.budget.charge(this, -memoryOfRange(range));
@@ -161,14 +161,14 @@ export class Watchers implements Cache {
     this.waiting += 1;
   }
 
-  /** Notes a committed transaction. Calls `tell` for each watcher of its keys, or defers it. */
+  /** Records a committed transaction. Calls `tell` for each watcher of its keys, or defers it. */
   onCommitted(prefix: Key, change: Change, tell: (watcher: Watcher, change: Change) => void): void {
     const watched = this.spaces.get(prefix);
     if (watched === undefined) return;
     this.recentIn(prefix).add(change);
     const { revision } = change;
     let idle = 0;
-    // Notes it everywhere first, because `tell` may route a watcher again.
+    // Records it in all ranges first, because `tell` may route a watcher again.
     const found = watched.byKey.concernedBy(change).filter((one) => {
       const { changed } = one;
       if (revision <= (changed.at(-1) ?? one.since)) return false;
@@ -195,14 +195,14 @@ export class Watchers implements Cache {
     }
   }
 
-  /** Notes the changes for a watcher that got everything up to the newest transaction. */
+  /** Starts recording changes for a watcher that was just answered up to the newest transaction. */
   answered(watcher: Watcher, newest: Revision): void {
     this.rangeFor(watcher, newest);
   }
 
   /**
-   * Returns the numbers of the transactions after the watcher's position that changed its keys.
-   * Null: they were not noted, and must be searched.
+   * Returns the revisions after the watcher's position that changed its keys; null if they were not
+   * recorded, and must be searched.
    */
   noted({
     space,
@@ -234,7 +234,7 @@ export class Watchers implements Cache {
     return changes.slice(after + 1 - first.revision);
   }
 
-  /** Removes and returns the watchers whose time is over. */
+  /** Removes and returns the watchers whose wait has expired. */
   takeDue(now: number): Watcher[] {
     const due: Watcher[] = [];
     const isDue = ({ untilMs }: Watcher): boolean => untilMs <= now;
@@ -297,7 +297,7 @@ export class Watchers implements Cache {
     return getOrAdd(this.spaces, prefix, () => ({ byName: new Map(), byKey: new RangeIndex() }));
   }
 
-  /** Returns the range of a watcher. A new one notes the transactions after `newest`. */
+  /** Returns the range of a watcher. A new range records the transactions after `newest`. */
   private rangeFor({ space, range, untilMs }: Watcher, newest: Revision): WatchedRange {
     const { byName, byKey } = this.watchedIn(space.prefix);
     const name = nameOf(range);
@@ -335,7 +335,7 @@ function nameOf({ start, end }: KeyRange): string {
   return `${start.length} ${start}${end}`;
 }
 
-/** The name has the keys a second time. */
+/** Estimates the memory of a range. Its keys count twice, because its name repeats them. */
 function memoryOfRange({ start, end }: KeyRange): number {
   return RANGE_BYTES + 2 * (start.length + end.length);
 }

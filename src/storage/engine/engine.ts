@@ -65,7 +65,7 @@ export interface EngineSettings {
   readonly blockBytes: number;
   /** Memory for the indexes and filters of open tables. A read of another table loads both. */
   readonly openTableBytes: number;
-  /** See `StorageSettings`. */
+  /** See `StorageSettings.trustsTables`. */
   readonly trustsTables?: boolean;
 }
 
@@ -78,28 +78,28 @@ export const DEFAULT_ENGINE_SETTINGS: EngineSettings = {
 };
 
 export interface EnginePorts {
-  /** Called once. Nothing more is written afterwards; the process must end. */
+  /** Called once. Nothing more is written afterwards; the process must exit. */
   readonly onFatal: (error: StorageError) => void;
-  /** Without it, the loss of the last batches is not noticed. */
+  /** Records the last written batch outside LevelDB. Without it, lost batches are not detected. */
   readonly mark?: BatchMark;
 }
 
 /**
- * Writes are gathered for this time, or up to this number of bytes, before they go into the engine.
- * A row that is overwritten meanwhile costs nothing there.
+ * Writes are buffered for this time, or up to this number of bytes, before they go to LevelDB. A
+ * row that is overwritten meanwhile is written only once.
  */
 const DRAIN_DELAY_MS = sized('layerMs', 30_000);
 const DRAIN_BYTES = sized('layer', 8 * 1024 * 1024);
-/** If as much is gathered while older writes go into the engine, these do not pause for clients. */
+/** Once this many bytes are buffered, the running drain no longer pauses for clients. */
 const BEHIND_BYTES = (3 / 8) * DRAIN_BYTES;
 
-/** Deletes in the layers that a scan copies for each record of its page, at first. */
+/** Tombstones that a scan's first attempt copies from the layers, per record of its page. */
 const DELETES_PER_RECORD = 16;
-/** Most deletes in the layers that the first read of a page passes: about 30 ms. */
+/** Most tombstones in the layers that the first read of a page skips: about 30 ms of work. */
 const MANY_DELETES = sized('layerDeletes', 4096);
 /**
- * Part of a bulk page that may come from the layers; it ends early if they have more. The layers
- * hold few of all records, so a copy of a whole page of them would mostly be thrown away.
+ * Fraction of a bulk page that may come from the layers; the page is shorter if they have more. The
+ * layers hold few of all records, so copying a whole page of them would mostly be wasted.
  */
 const BULK_FROM_LAYERS = 1 / 8;
 
@@ -109,8 +109,9 @@ const BLOCK_BYTES = sized('block', 4096);
 const FIRST_LEVEL_BUFFERS = 4;
 
 /**
- * With 12 tables in level 0, LevelDB accepts no batch. In a large engine that lasts many seconds,
- * because the lower levels are compacted first. Its own delay of 1 ms is too short for our batches.
+ * Level 0 tables above which writes are throttled. At 12, LevelDB stalls all writes. In a large
+ * engine that lasts many seconds, because the lower levels are compacted first. LevelDB's own delay
+ * of 1 ms is too short for our batches.
  */
 const USUAL_NEW_TABLES = 8;
 
@@ -130,70 +131,70 @@ export interface EngineSpace {
 interface Waiter {
   /** Number of the layer that must be written. */
   readonly layer: number;
-  /** False if clients shall not notice the work. */
+  /** False if the drain may pause, so that it does not slow clients. */
   readonly isUrgent: boolean;
   readonly resolve: () => void;
   readonly reject: (error: Error) => void;
 }
 
-/** A record that is to be replaced. Damage does not matter any more. */
+/** Size and version of a record in LevelDB that a write replaces. It may be damaged. */
 interface Below {
-  /** Null if there is none. */
+  /** Null if there is no record. */
   readonly size: number | null;
-  /** 0 if there is none, or if it is damaged. */
+  /** 0 if there is no record, or if it is damaged. */
   readonly version: Version;
 }
 const NOTHING: Below = { size: null, version: 0 };
 
 /**
- * The state of all buckets, in an LSM engine that lags behind. Writes go into a layer in memory and
- * are visible at once. One layer at a time is written to the engine, in flushed batches. Each flush
- * covers only the engine's current write-ahead file, so a checkpoint can trust older files only
+ * The records of all buckets, in LevelDB behind a write buffer. Writes go into a *layer* in memory
+ * and are visible at once. One layer at a time is *drained* to LevelDB, in flushed batches. Each
+ * flush covers only LevelDB's current write-ahead file, so a checkpoint can trust older files only
  * because every batch in them was flushed, too.
  */
 export class Engine implements StateStore {
   readonly housekeeping: Housekeeping;
-  /** Lists the rows that were written since the last layer. */
+  /** The layer that receives new writes. */
   private active = new Layer();
   /** The layer that is being written; older than `active`. */
   private draining = new Layer();
-  /** Waits for more writes to share a batch; null if not waiting. */
+  /** Delays the next drain, so that more writes share it; null if no drain is scheduled. */
   private timer: NodeJS.Timeout | null = null;
   private writing = false;
-  /** Number of layers that were ever taken to be written. */
+  /** Number of layers whose drain has started. */
   private layersTaken = 0;
-  /** Total `cost` of these layers. */
+  /** Total `cost` of the layers in `layersTaken`. */
   private bytesTaken = 0;
-  /** Total `largeBytes` of these layers. */
+  /** Total `largeBytes` of the layers in `layersTaken`. */
   private largeTaken = 0;
-  /** Total number of their rows. */
+  /** Total number of rows of the layers in `layersTaken`. */
   private rowsTaken = 0;
-  /** See `mostLayerRows`. `space` keeps it current. */
+  /** Number of rows at which a layer is drained early: see `mostLayerRows`. `space` updates it. */
   private mostRows = Infinity;
-  /** End of the log when `active` began. */
+  /** End of the write-ahead log when `active` was created. */
   private layerLogEnd = 0;
-  /** Null unless background work waits: see `deferralMs`. */
+  /** Timer that resumes the background work deferred at the start, or null: see `deferralMs`. */
   private deferral: NodeJS.Timeout | null = null;
   private waiting: Waiter[] = [];
-  /** Counts by bucket. */
+  /** The current record counts, by bucket. */
   private readonly current = Array.from(
     { length: BUCKETS },
     (): BucketCounts | undefined => undefined,
   );
-  /** Results of `editionsOf` since the last drain or clear. The list of a log never changes. */
+  /** Cache of `editionsOf` until the next drain or clear, by a log's immutable list of buckets. */
   private editions = new WeakMap<readonly BucketId[], State['editions']>();
   private readonly turns = new TurnQueue();
   private readonly stored: StoredRows;
   private readonly loader: RowLoader;
   private readonly snapshots: Snapshots;
   private readonly tallies = new Tallies();
-  /** Those that hold a snapshot, the oldest first. */
+  /** Running digests, oldest first. Each holds a LevelDB snapshot. */
   private readonly digests = new Set<Digest>();
-  /** `longestDigestMs` when the last digest ended. */
+  /** `longestDigestMs` when the last digest finished. */
   private endedDigestMs = 0;
   private failure: StorageError | null = null;
 
-  /** What the last checkpoint has beside the records. */
+  /** The state of the last checkpoint, apart from the records. */
   readonly saved: Checkpoint;
   private readonly shared: SharedReads;
 
@@ -258,7 +259,7 @@ export class Engine implements StateStore {
     return this.deferral !== null;
   }
 
-  /** Begins the background work that waits after a start. */
+  /** Starts the background work that was deferred at the start. */
   resume(): void {
     if (this.deferral !== null) clearTimeout(this.deferral);
     this.deferral = null;
@@ -292,7 +293,7 @@ export class Engine implements StateStore {
   /** How far compactions are behind, in tables of level 0; 0 while they keep up. */
   get backlog(): number {
     const { database } = this;
-    // Counting takes LevelDB's mutex, so the usual case does without.
+    // Counting takes LevelDB's mutex, so the common case avoids it.
     if (database.newTables <= USUAL_NEW_TABLES) return 0;
     const tables = database.countNewTables() - USUAL_NEW_TABLES;
     return tables > 0 ? tables + this.overlayBytes / DEFAULT_ENGINE_SETTINGS.writeBufferBytes : 0;
@@ -311,7 +312,7 @@ export class Engine implements StateStore {
     return this.rowsTaken + this.active.added;
   }
 
-  /** The part of `layeredBytes` that large values have, which go into no table. */
+  /** The part of `layeredBytes` in large values, which go to value files instead of tables. */
   get layeredLargeBytes(): number {
     return this.largeTaken + this.active.largeBytes;
   }
@@ -322,7 +323,7 @@ export class Engine implements StateStore {
     return unmarked(bucket, this.memory.record(place, key));
   }
 
-  /** Throws DamagedBucket. */
+  /** Like `get` without a copy: the value is valid until the next write. Throws DamagedBucket. */
   peek(bucket: BucketId, key: Key, isHead = false): StoredRecord | undefined {
     const { memory } = this;
     const place = memory.find(bucket, key);
@@ -351,7 +352,7 @@ export class Engine implements StateStore {
     const { memory } = this;
     let place = memory.find(bucket, key);
     if (place === NOWHERE) {
-      // Takes the record into memory.
+      // Loads the record into memory.
       this.peek(bucket, key);
       place = memory.find(bucket, key);
     }
@@ -364,7 +365,7 @@ export class Engine implements StateStore {
     }
     const grown = memory.append(place, key, value, version);
     if (grown !== place) {
-      // All of the new room counts, because a block may end long before it is full.
+      // Charges the whole new allocation, because a history block may be closed before it is full.
       active.bytes += memory.memoryOf(grown);
       active.appendedBytes += memory.memoryOf(grown);
     }
@@ -387,7 +388,7 @@ export class Engine implements StateStore {
     return fingerprintOf(recordKey(bucket, 0, record.key), record);
   }
 
-  /** Returns the version that is replaced; 0: there was none, or a damaged one. */
+  /** Writes or deletes a record. Returns the replaced version; 0 if it was absent or damaged. */
   private write(bucket: BucketId, key: Key, value: Uint8Array | null, version: Version): Version {
     const { memory } = this;
     const place = memory.find(bucket, key);
@@ -405,7 +406,7 @@ export class Engine implements StateStore {
     return before;
   }
 
-  /** Counts a write that replaced a record of size `before`, and lists its row. */
+  /** Counts a write over a record of size `before`, and adds its row to the active layer. */
   private note(bucket: BucketId, key: Key, place: RowPlace, before: number | null): void {
     const { memory } = this;
     const size = memory.size(place);
@@ -452,24 +453,24 @@ export class Engine implements StateStore {
     if (sorted !== null) await sorted;
     const part = isBulk ? BULK_FROM_LAYERS : 1;
     const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
-    // Counts and sweeps take turns. Moves have a limit of their own.
+    // Counts and expiry sweeps yield to each other. Moves have their own rate limit.
     const turn = isBulk && isHead ? this.turns.next : undefined;
     const source = isBulk && !isHead ? {} : { shared: this.shared };
-    // Deletes beyond the page would make its cost depend on the size of the layers.
+    // Copies few tombstones at first. Otherwise a page's cost would grow with the layers' size.
     const first = Math.min(MANY_DELETES, DELETES_PER_RECORD * (request.records + 1));
     for (let deletes = first; ; deletes *= 8) {
       const merge = this.merge(copied, deletes, source);
       const page = await pageOf(merge, request, turn);
       if (page.records.length > 0 || !page.more) return page;
-      // Later reads then leave these rows to LevelDB, which passes them many times faster.
+      // Drains the tombstones, because LevelDB skips them many times faster than the layers do.
       if (merge.isCut && deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
       if (page.passed !== undefined && (!merge.isCut || deletes >= MANY_DELETES)) return page;
     }
   }
 
   /**
-   * Sorts the newest writes of these buckets in short turns. A `scan` would sort them at once,
-   * which can take seconds. Returns null if that would be short.
+   * Sorts the buffered writes of these buckets in short slices. A `scan` would sort them at once,
+   * which can block for seconds. Returns null if there are too few to matter.
    */
   sortForScan(buckets: readonly BucketId[]): Promise<void> | null {
     const rows = this.draining.unordered(buckets) + this.active.unordered(buckets);
@@ -533,13 +534,13 @@ export class Engine implements StateStore {
     return { digests: buckets.map((bucket) => digest.digestOf(bucket)), end, records, damage };
   }
 
-  /** The longest time for which a digest has held its snapshot, those under way included. */
+  /** The longest time for which a digest has held its snapshot, running digests included. */
   get longestDigestMs(): number {
     const [oldest] = this.digests;
     return Math.max(this.endedDigestMs, oldest ? performance.now() - oldest.beganMs : 0);
   }
 
-  /** Compares the number of records at the end of a pass. Returns null if it is right. */
+  /** Compares the records that a full pass found with the count. Returns null if they match. */
   private checkCounts(
     bucket: BucketId,
     { counts, isIntact }: Tally,
@@ -579,7 +580,7 @@ export class Engine implements StateStore {
     const { active, draining, stored } = this;
     const editions = new Map<BucketId, number>();
     for (const bucket of buckets) {
-      // Rows of a bucket without records would only be searched in vain.
+      // Skips empty buckets, because searching their rows would find nothing.
       if (this.counts(bucket).records === 0 || !stored.has(bucket)) continue;
       if (active.isCleared(bucket) || draining.isCleared(bucket)) continue;
       editions.set(bucket, stored.edition(bucket));
@@ -589,8 +590,8 @@ export class Engine implements StateStore {
   }
 
   /**
-   * Resolves when everything written before the call is in the engine; rejects on failure. Unless
-   * it is urgent, clients hardly notice the work, and it takes up to five times as long.
+   * Resolves when everything written before the call is in LevelDB; rejects on failure. Unless it
+   * is urgent, the drain pauses for clients, and takes up to five times as long.
    */
   settled(isUrgent = true): Promise<void> {
     if (this.failure !== null) return Promise.reject(this.failure);
@@ -655,7 +656,7 @@ export class Engine implements StateStore {
     return this.current.reduce((sum, counts) => sum + (counts?.total.bytes ?? 0), 0);
   }
 
-  /** True while a compaction would leave garbage: rows that snapshots need, or void ones. */
+  /** True while a compaction would leave garbage: rows of open snapshots or of cleared buckets. */
   get keepsGarbage(): boolean {
     return !this.snapshots.isEmpty || this.stored.hasVoidRows;
   }
@@ -700,7 +701,7 @@ export class Engine implements StateStore {
     }
   }
 
-  /** Returns what the engine has of a key that is not in memory. */
+  /** Returns the size and version in LevelDB of a key that is not in memory. */
   private below(bucket: BucketId, key: Key): Below {
     if (!this.memory.mayLack(bucket, key)) return NOTHING;
     const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
@@ -709,7 +710,7 @@ export class Engine implements StateStore {
     return { size: recordBytes(rowKey, row), version: recordVersion(rowKey, row) };
   }
 
-  /** Starts writing a layer. Larger batches cost less, as each has the counts of its buckets. */
+  /** Starts or schedules a drain. Larger batches cost less, as each also stores bucket counts. */
   private startDrain(): void {
     if (this.writing || this.failure !== null) return;
     if (this.urgent) {

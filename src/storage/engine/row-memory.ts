@@ -13,15 +13,15 @@ import { BUCKETS } from './rows.js';
 
 /** Memory is divided into cells. */
 const CELL_BYTES = 8;
-/** Low bits of a place, which are the cell; the high bits are the segment. */
+/** A place is a row's address. Its low bits are the cell, and its high bits the segment. */
 const CELL_BITS = 23;
 const SEGMENT_CELLS = 2 ** CELL_BITS;
-/** Largest memory for rows. */
+/** Upper limit of the memory for rows, in bytes. */
 export const MOST_ROW_BYTES = 2 ** 31 * CELL_BYTES;
 
 /**
- * A row has these words of 32 bits, its version, the key and the value. Free cells start with their
- * number, too.
+ * Offsets of the 32-bit words of a row's header, which the version, the key and the value follow. A
+ * free run of cells also starts with its length in cells.
  */
 const CELLS = 0;
 const HASH = 1;
@@ -37,18 +37,18 @@ const VERSION_CELL = 3;
 const HEADER_BYTES = 32;
 const ABSENT = -1;
 
-/** The number of cells, and flags beside it. */
+/** Mask for the number of cells in the word `CELLS`. The flags below use its other bits. */
 const COUNT = 2 ** 24 - 1;
 /** The cells hold a row. */
 const ROW = 1 << 24;
-/** The row was used since the hand last passed. */
+/** The row was used since the clock hand last passed it. */
 const USED = 1 << 25;
 /** The row was written, not only read. */
 const WRITTEN = 1 << 26;
-/** The row has a larger place now, which `STORED` names. */
+/** The row was moved to a larger place, whose address is in `STORED`. */
 const MOVED = 1 << 27;
 
-/** Sizes to which a value grows by `append`. */
+/** Capacities to which `append` grows a value, in bytes. */
 const GROWN_BYTES = [512, 4096, BLOCK_BYTES + 1024];
 
 const NO_BYTES = Buffer.alloc(0);
@@ -56,18 +56,21 @@ const NO_BYTES = Buffer.alloc(0);
 const LEAST_CELLS = 32;
 /** Number of hash tables; a power of two. */
 const TABLES = 64;
-/** Most used rows that the hand spares during one search. */
+/** Most recently used rows that the clock hand skips during one allocation. */
 const MOST_SPARED = 32;
-/** Below the limit, the hand begins a round when this part of the memory was filled in the last. */
+/**
+ * Below the limit, the hand starts a new round instead of growing the memory if the last round
+ * allocated this fraction of it.
+ */
 const ROUND_PART = 1 / 4;
-/** Below the limit, the memory grows by this part at a time, and by at least these bytes. */
+/** Below the limit, the memory grows by this fraction at a time, and by at least these bytes. */
 const STEP = { part: 1 / 16, bytes: 4 * 1024 * 1024 } as const;
-/** Below the limit, a search leaves a segment after its share of these rows, to stay short. */
+/** Below the limit, an allocation visits at most this many rows, divided among the segments. */
 const MOST_VISITED = 2 ** 18;
 
 /** Which records of a bucket the engine may have that are not in memory. */
 const Missing = { None: 0, Evicted: 1, Any: 2 } as const;
-/** Size of the filter of evicted records, as a part of the limit. */
+/** Size of the Bloom filter of evicted records, as a fraction of the limit. */
 const FILTER_PART = 1 / 64;
 
 /** Up to this number of words, a loop copies faster than a call. */
@@ -76,11 +79,11 @@ const MOST_LOOPED_WORDS = 64;
 /** Rows at one instant, in no order. A key may occur twice, with the same record. */
 export interface RowCopy {
   readonly bytes: number;
-  /** Can be read once. Decodes each row when it is reached. */
+  /** Can be iterated once. Decodes each row when it is reached. */
   readonly writes: Iterable<KeptWrite>;
 }
 
-/** One block of memory, in the views that rows need. */
+/** One block of memory, with the typed views through which rows are accessed. */
 class Segment {
   readonly memory: ArrayBuffer;
   readonly words: Int32Array;
@@ -101,18 +104,18 @@ class Segment {
 }
 
 /**
- * Rows in memory outside of the JavaScript heap, where they cost no garbage collection: those that
- * were read or written lately, and all that the engine lacks. A row always has the result of the
- * newest write.
+ * A cache of rows outside the JavaScript heap, where they cost no garbage collection. It holds
+ * recently used rows, and all dirty rows, which the engine lacks. A row always has the result of
+ * the newest write.
  *
- * For new rows, a hand goes round and removes old ones, except for those that were used since its
- * last round (the clock algorithm: Corbató, 1969) and those that the engine lacks. Below the limit
- * it removes only rows without a record. The memory grows only if that frees too little, so its
- * size follows the most rows that existed at one time.
+ * Space for new rows is found with the clock algorithm (Corbató, 1969): a hand sweeps the memory
+ * and evicts rows, except dirty ones and those used since its last round. Below the limit it evicts
+ * only rows without a record. The memory grows only if that frees too little, so its size follows
+ * the peak number of rows.
  */
 export class RowMemory {
   private readonly segments: Segment[] = [];
-  /** Places by the last bits of the hash. Small tables grow one at a time, without a long pause. */
+  /** Hash tables from key to place, sharded by the hash, so that no resize causes a long pause. */
   private readonly tables = Array.from({ length: TABLES }, () => new PlaceTable());
   private readonly hash = new KeyHash([randomInt(2 ** 32), randomInt(2 ** 32)]);
   /** The segment and the cell where the hand is. */
@@ -122,32 +125,32 @@ export class RowMemory {
   bytes = 0;
   /** Bytes of the rows that were placed since the hand began its round. */
   private roundBytes = 0;
-  /** Counts layers and clearings. */
+  /** A logical clock that advances with each new layer and each `clear`. */
   private moment = 1;
   /** The next layer has all rows that were written from this moment on. */
   private layerFrom = 1;
   /** The engine has all rows that were written before this moment. */
   private storedBefore = 1;
-  /** Moment when each bucket was last cleared. Its older rows are void. */
+  /** Moment when each bucket was last cleared. Its older rows are invalid. */
   private readonly cleared = new Int32Array(BUCKETS);
   /** `Missing` of each bucket. */
   private readonly missing = new Uint8Array(BUCKETS);
   /**
-   * One bit for the hash of each record that was ever evicted (a Bloom filter), so that a load or a
-   * move does not search the engine for each new key. A full filter only saves nothing.
+   * One bit for the hash of each record that was ever evicted (a Bloom filter), so that a bulk load
+   * or a move does not search the engine for each new key. A full filter is slower, but correct.
    */
   private readonly evicted: Uint8Array;
   /** Keys of the last `prefetch` with their hashes, and the one that is probably used next. */
   private needed: readonly { readonly key: Key }[] = [];
   private readonly hashes = new Int32Array(PREFETCHED);
   private next = PREFETCHED;
-  /** The last other key with its hash, because a write needs it several times. */
+  /** The last hashed key that was not prefetched, because a write needs its hash several times. */
   private lastKey: Key | null = null;
   private lastHash = 0;
   /** Unused result of `prefetch`, because the compiler removes reads without effect. */
   touched = 0;
 
-  /** `limitBytes` is exceeded only if the engine lacks more than that. */
+  /** `limitBytes` is exceeded only if the dirty rows need more. */
   constructor(
     private readonly limitBytes: number,
     private readonly segmentCells = SEGMENT_CELLS,
@@ -169,8 +172,8 @@ export class RowMemory {
 
   /**
    * Adds the row of a key that has none. `value`: null if the key has no record. `stored`: size of
-   * its key and value in the engine; null if the key is absent there. `spareBytes`: room in which
-   * the value may grow.
+   * its key and value in the engine; null if the key is absent there. `spareBytes`: extra space
+   * into which the value may grow.
    */
   add(
     bucket: BucketId,
@@ -196,7 +199,7 @@ export class RowMemory {
     return place;
   }
 
-  /** Changes a row, which may get another place. Null: the key has no record any more. */
+  /** Changes a row, and returns its place, which may be new. A null `value` deletes the record. */
   change(
     place: RowPlace,
     key: Key,
@@ -213,7 +216,7 @@ export class RowMemory {
     }
     const isWritten = words[word]! & WRITTEN;
     const changed = words[word + CHANGED]!;
-    // The hand must spare the row while it looks for room.
+    // Marks the old row as dirty, so that allocating the new one does not evict it.
     words[word]! |= WRITTEN | MOVED;
     words[word + CHANGED] = this.moment;
     const bucket = words[word + OWNER]! >>> 16;
@@ -221,14 +224,14 @@ export class RowMemory {
     const next = this.add(bucket, key, value, version, stored, spareBytes);
     this.tableOf(words[word + HASH]!).remove(words[word + HASH]!, place);
     words[word + STORED] = next;
-    // The new place is listed if the former one is.
+    // The new row inherits whether it is already in the active layer.
     const moved = this.segments[next >>> CELL_BITS]!.words;
     moved[wordOf(next)]! |= isWritten;
     moved[wordOf(next) + CHANGED] = changed;
     return next;
   }
 
-  /** Adds bytes to the value of a row, which may get another place. */
+  /** Appends bytes to the value of a row, and returns its place, which may be new. */
   append(place: RowPlace, key: Key, added: Uint8Array, version: Version): RowPlace {
     const { words, bytes, versions } = this.segments[place >>> CELL_BITS]!;
     const word = wordOf(place);
@@ -251,7 +254,7 @@ export class RowMemory {
     return place;
   }
 
-  /** Marks a row as written. Returns true if the next layer does not have it yet. */
+  /** Marks a row as dirty. Returns true if the caller must add it to the active layer. */
   list(place: RowPlace): boolean {
     const { words } = this.segments[place >>> CELL_BITS]!;
     const word = wordOf(place);
@@ -261,27 +264,27 @@ export class RowMemory {
     return !isListed;
   }
 
-  /** Begins the next layer. The rows of the former one stay until `release`. */
+  /** Starts the next layer. The rows of the previous one cannot be evicted until `release`. */
   beginLayer(): void {
     this.moment += 1;
     this.layerFrom = this.moment;
   }
 
-  /** Lets go of the rows of all layers before the present one, because the engine has them. */
+  /** Allows eviction of the rows of all earlier layers, because the engine has them now. */
   release(): void {
     this.storedBefore = this.layerFrom;
   }
 
-  /** Makes all rows of the bucket void. */
+  /** Invalidates all rows of the bucket. */
   clear(bucket: BucketId): void {
     this.moment += 1;
     this.cleared[bucket] = this.moment;
     this.missing[bucket] = Missing.None;
-    // The hand looks for these rows before the memory grows again.
+    // Forces another round of the hand, which reclaims these rows before the memory grows.
     this.roundBytes = this.bytes;
   }
 
-  /** False if the key has no record unless its row is here. */
+  /** True if the engine may have a record of the key that is not in memory. */
   mayLack(bucket: BucketId, key: Key): boolean {
     const missing = this.missing[bucket];
     if (missing !== Missing.Evicted) return missing === Missing.Any;
@@ -299,7 +302,7 @@ export class RowMemory {
     return (this.wordAt(place, CELLS) & COUNT) * CELL_BYTES;
   }
 
-  /** Returns where a listed row is now; `NOWHERE` if it is void. */
+  /** Returns the current place of a row, which may have moved; `NOWHERE` if it was cleared. */
   placeNow(listed: RowPlace): RowPlace {
     let place = listed;
     while ((this.wordAt(place, CELLS) & MOVED) !== 0) place = this.wordAt(place, STORED);
@@ -327,13 +330,13 @@ export class RowMemory {
       size === null ? 0 : size + 1;
   }
 
-  /** Returns the bytes of the key, as long as the row is not replaced. */
+  /** Returns a view of the key's bytes, which is valid until the row is replaced. */
   keyBytes(place: RowPlace): Buffer {
     const { memory } = this.segments[place >>> CELL_BITS]!;
     return new BufferView(memory, wordOf(place) * 4 + HEADER_BYTES, this.keyLength(place));
   }
 
-  /** Returns the bytes of the value, until the row changes; null if the key has no record. */
+  /** Returns a view of the value, valid until the row changes; null if the key has no record. */
   valueBytes(place: RowPlace): Buffer | null {
     const length = this.wordAt(place, LENGTH);
     if (length === ABSENT) return null;
@@ -368,7 +371,7 @@ export class RowMemory {
     return { key, value, version: versions[versionOf(place)]! };
   }
 
-  /** Copies listed rows as they are now. This is far faster than to decode and sort them. */
+  /** Copies the current bytes of these rows. This is far faster than decoding and sorting them. */
   copy(lists: readonly (readonly RowPlace[])[]): RowCopy {
     const places: RowPlace[] = [];
     let cells = 0;
@@ -399,8 +402,8 @@ export class RowMemory {
   }
 
   /**
-   * Reads parts of every row that is needed soon. A look-up mostly waits for memory, and in a loop
-   * without other work these waits overlap. See docs/decisions/0016.
+   * Prefetches the rows of these keys into the CPU cache. A lookup mostly waits for memory, and in
+   * a tight loop these waits overlap. See docs/decisions/0016.
    */
   prefetch(needed: readonly { readonly key: Key }[]): void {
     const { hashes, segments } = this;
@@ -418,13 +421,13 @@ export class RowMemory {
       if (place === NOWHERE) continue;
       const { words } = segments[place >>> CELL_BITS]!;
       const word = wordOf(place);
-      // A line of the processor's caches has 16 words.
+      // Touches three CPU cache lines, of 16 words each.
       sum += words[word]! + (words[word + 16] ?? 0) + (words[word + 32] ?? 0);
     }
     this.touched = sum;
   }
 
-  /** Keys are mostly used in the order in which they were prefetched. */
+  /** Returns the key's hash. Reuses those of `prefetch`, as keys are mostly used in that order. */
   private hashOf(key: Key): number {
     const { next } = this;
     if (next < PREFETCHED && this.needed[next]?.key === key) {
@@ -522,7 +525,7 @@ export class RowMemory {
     }
   }
 
-  /** Removes a row. Returns false if the engine lacks it, or there is room for its record. */
+  /** Evicts a row. Returns false if it is dirty, or if it has a record and memory is not full. */
   private evict(place: RowPlace, head: number, isFull: boolean): boolean {
     if ((head & WRITTEN) !== 0 && this.wordAt(place, CHANGED) >= this.storedBefore) return false;
     if ((head & MOVED) !== 0) return true;
@@ -538,7 +541,10 @@ export class RowMemory {
     return true;
   }
 
-  /** Moves the hand on. Adds memory after a round that found little room, or at the limit none. */
+  /**
+   * Moves the hand to the next segment. Adds memory after a round that freed too little, or, at the
+   * limit, nothing.
+   */
   private nextSegment(cells: number, passed: number): void {
     this.segment += 1;
     this.hand = 0;
@@ -584,8 +590,8 @@ function* writesIn({ cells, words, versions, bytes }: Segment): Iterable<KeptWri
 }
 
 /**
- * Returns the room for a value that grows to `length` bytes. A row moves at most twice until it has
- * the size of a block of history, because each move copies it and displaces other rows.
+ * Returns the capacity for a value that grows to `length` bytes. A row moves at most twice until it
+ * has the size of a history block, because each move copies it and evicts other rows.
  */
 function capacityFor(length: number): number {
   return GROWN_BYTES.find((bytes) => bytes >= length) ?? Math.ceil(length * 1.25);

@@ -28,28 +28,31 @@ import { ValueDirectory } from './value-directory.js';
 import { entriesIn, isIntactEntry, NewEntries, valueIn } from './value-entries.js';
 
 /**
- * Garbage that stays, as a part of the live bytes. A smaller part costs more copies: with 0.8 and
- * overwrites in random order, 0.35 bytes are copied for each written one.
+ * Tolerated garbage, as a fraction of the live bytes. A smaller fraction costs more copying: with
+ * 0.8 and overwrites in random order, 0.35 bytes are copied for each written one.
  */
 const GARBAGE = { usual: 0.8, whenShort: 1 / 16, compacted: 1 / 128 } as const;
-/** Further garbage that stays, as a part of a complete file. */
+/** Additional tolerated garbage, as a fraction of the size of a complete file. */
 const SLACK = 1 / 8;
 /** Garbage collection leaves the space of this number of files to the log and the engine. */
 const RESERVE_FILES = 4;
-/** The files of a reader that has outlasted this number of unlinked files are not copied. */
+/**
+ * A reader counts as long-running once this many files have lost their links since it started.
+ * Garbage collection does not copy the files that it keeps open.
+ */
 const MOST_UNLINKED = 4;
-/** Interval at which a compaction checks whether the readers that it waits for have ended. */
+/** Interval at which a compaction checks whether the readers that it waits for have finished. */
 const READERS_MS = 100;
-/** Rows that one thread reads in a row, by the speed of the disk. */
+/** Rows that one task of the thread pool reads, depending on the speed of the disk. */
 const ROWS_AT_ONCE = { slow: 16, fast: 1024 } as const;
 
-/** What the engine's row of a file has. A file without live entries has no row. */
+/** The space accounting of one file, stored as a row in LevelDB while the file has live entries. */
 interface FileUse {
   /** Size of all entries. */
   bytes: number;
-  /** Size of the entries that links name. */
+  /** Size of the live entries, which links point to. */
   liveBytes: number;
-  /** Size of their values before compression, less that of the links. */
+  /** Uncompressed size of the live values, minus the size of their links. */
   savedBytes: number;
 }
 
@@ -63,8 +66,8 @@ export interface ValueChanges {
 }
 
 /**
- * Files with large values and blocks of history, beside the engine, which has only links to them.
- * The engine would write each of them four times (key-value separation: Lu et al., "WiscKey", FAST
+ * Stores large values and history blocks in files outside LevelDB, which has only links to them.
+ * LevelDB would write each of them four times (key-value separation: Lu et al., "WiscKey", FAST
  * 2016). Garbage collection copies the live entries of the emptiest file, and removes that file.
  *
  * These rules keep every value through a crash at any step (docs/decisions/0028):
@@ -72,11 +75,11 @@ export interface ValueChanges {
  *    again after a restart or a failure, and no number that a link had is used for another file.
  * 2. A batch that changes links has the new `FileUse` of their files.
  * 3. Batches and collections run one at a time, so a copy never replaces a newer write.
- * 4. A file is removed when the engine durably has no link to it, and all readers have ended that
- *    may have seen one.
+ * 4. A file is removed when LevelDB durably has no link to it, and all readers that may have seen
+ *    one have finished.
  */
 export class ValueFiles {
-  /** Shared with the tables, which are on the same disk. */
+  /** Accounting of disk reads, shared with LevelDB's tables, which are on the same disk. */
   readonly reads = new DiskReads();
   /** True if the disk is short of space, so that less garbage stays. */
   isShort = false;
@@ -86,18 +89,18 @@ export class ValueFiles {
   private lastNumber = 0;
   /** The file that gets new entries, with the size of its values before compression. */
   private growing: { readonly number: number; valueBytes: number } | null = null;
-  /** Files without a row at the start. A crash leaves such files, but so does a lost row. */
+  /** Files without a `FileUse` row at startup. A crash leaves such files, as does a lost row. */
   private readonly unknown = new Set<number>();
   /** Files whose live entries cannot all be copied, because they are damaged. */
   private readonly damaged = new Set<number>();
   /** Files without links, each with the last reader that may need it. */
   private readonly unlinked = new Map<number, { lastReader: number; bytes: number }>();
-  /** Readers that have not ended, in ascending order, each with the last file that it may need. */
+  /** Open readers in ascending order, each with the last file that it may need. */
   private readonly readers = new Map<number, number>();
   private lastReader = 0;
-  /** The last reader that began before a file was unlinked. Later ones keep no such file. */
+  /** The last reader that started before a file was unlinked. Later ones block no removal. */
   private lastKeeper = 0;
-  /** End of the last batch or collection. */
+  /** Resolves when the last queued batch or collection has finished. */
   private last: Promise<unknown> = Promise.resolve();
   /** Null while garbage collection has nothing to do. */
   private collecting: Promise<void> | null = null;
@@ -140,8 +143,9 @@ export class ValueFiles {
   }
 
   /**
-   * Returns the record that a row of the engine has or links to. `isHead`: a large value is cut
-   * after its head, and its file is not read. `fetched`: see `fetch`. Throws DamagedBucket.
+   * Returns the record that a row of the engine contains or links to. With `isHead`, only the head
+   * of a large value is returned, and its file is not read. `fetched`: see `fetch`. Throws
+   * DamagedBucket.
    */
   readonly decode = (
     rowKey: Buffer,
@@ -183,7 +187,7 @@ export class ValueFiles {
     return (await Promise.all(parts)).flat();
   }
 
-  /** Keeps the files that the engine links to now, until the returned function is called. */
+  /** Prevents the removal of the currently linked files, until the returned function is called. */
   hold(): () => void {
     const reader = ++this.lastReader;
     this.readers.set(reader, this.lastNumber);
@@ -213,24 +217,24 @@ export class ValueFiles {
   }
 
   /**
-   * Removes garbage now, and from now on after each write. Call it only when the engine is known to
-   * belong to the log, because files of a missing engine seem to be garbage.
+   * Removes garbage now, and from now on after each write. Call it only once LevelDB is known to
+   * match the write-ahead log: if LevelDB were missing, all files would look like garbage.
    */
   async collect(): Promise<void> {
     if (this.state === 'opened') this.state = 'collects';
-    // Reads then notice a file that was removed from outside.
+    // Closes cached descriptors, so that reads notice a file that another program has removed.
     this.directory.closeReads();
     this.collectSoon();
     await this.collecting;
   }
 
-  /** Resolves when the readers that are open now have ended, or when `isDone`. */
+  /** Resolves when the currently open readers have finished, or when `isDone`. */
   async readersEnded(isDone: () => boolean): Promise<void> {
     const { lastReader } = this;
     while (!isDone() && this.isHeld(0, lastReader)) await sleep(READERS_MS);
   }
 
-  /** Copies each present file that has garbage, until `isDone`. False: it had too little space. */
+  /** Rewrites each file that has garbage, until `isDone`. Returns false if space was too short. */
   async compact(isDone: () => boolean, pauseAfter: PauseAfter): Promise<boolean> {
     const hasGarbage = (number: number): boolean => {
       const { bytes = 0, liveBytes = 0 } = this.files.get(number) ?? {};
@@ -249,7 +253,7 @@ export class ValueFiles {
     return true;
   }
 
-  /** Ends garbage collection. The next start continues with it. */
+  /** Stops garbage collection. It resumes after the next start. */
   async stop(): Promise<void> {
     this.state = 'stopped';
     await this.collecting;
@@ -267,7 +271,7 @@ export class ValueFiles {
     return turn;
   }
 
-  /** Adds a link to the use that its file has after a batch, or subtracts it. */
+  /** Adds a link to its file's `FileUse` in `changed`, or subtracts it. */
   private count(changed: Map<number, FileUse>, link: Link, sign: 1 | -1): void {
     const before = this.files.get(link.file);
     if (before === undefined) return;
@@ -286,7 +290,7 @@ export class ValueFiles {
   ): Promise<void> {
     if (added.links.length === 0) return;
     let { growing } = this;
-    // After a failure the end of the file is unknown.
+    // Cleared first, so that a file is not appended to after a failure, when its length is unknown.
     this.growing = null;
     if (growing === null || growing.valueBytes >= this.fileBytes) {
       growing = { number: ++this.lastNumber, valueBytes: 0 };
@@ -306,7 +310,7 @@ export class ValueFiles {
     }
   }
 
-  /** Writes the batch durably, with the use of the files. */
+  /** Writes the batch durably, together with the changed `FileUse` rows. */
   private async commit(batch: DatabaseBatch, changed: ReadonlyMap<number, FileUse>): Promise<void> {
     for (const [number, { bytes, liveBytes, savedBytes }] of changed) {
       const key = fileKey(number);
@@ -316,7 +320,7 @@ export class ValueFiles {
     try {
       await this.database.commit(batch);
     } catch (error) {
-      // The batch may be on the disk nevertheless, so the use of the files is unknown.
+      // The batch may be on the disk anyway, so the `FileUse` counts are no longer reliable.
       this.state = 'stopped';
       this.onFailure(toError(error));
       throw error;
@@ -325,7 +329,7 @@ export class ValueFiles {
       this.files.set(number, use);
       if (use.liveBytes === 0) this.retire(number);
     }
-    // An open file would keep its space after its removal.
+    // Closes the file, because an open file would keep its space after its removal.
     if (this.growing === null) await this.directory.seal();
   }
 
@@ -363,7 +367,7 @@ export class ValueFiles {
     }
   }
 
-  /** Returns false if there was nothing to do. */
+  /** Collects one file. Returns false if there was nothing to do. */
   private async collectOne(): Promise<boolean> {
     if (this.state !== 'collects') return false;
     const [number = this.emptiest()] = this.unknown;
@@ -380,7 +384,7 @@ export class ValueFiles {
     return liveBytes === 0 || neededBytes <= (await freeBytesAt(this.directory.path));
   }
 
-  /** Returns the file with the largest part of garbage, if all files together have too much. */
+  /** Returns the file with the highest garbage ratio, if the total garbage is too high. */
   private emptiest(): number | undefined {
     const mostRatio = 1 + (this.isShort ? GARBAGE.whenShort : GARBAGE.usual);
     const lastHeld = this.lastSpared();
@@ -388,7 +392,7 @@ export class ValueFiles {
     let emptiest: number | undefined;
     let highestRatio = mostRatio;
     for (const [number, { bytes, liveBytes }] of this.files) {
-      // An append has failed.
+      // Only a failed append leaves a file without live entries.
       if (liveBytes === 0) return number;
       if (number <= lastHeld || this.damaged.has(number)) continue;
       excessBytes += bytes - mostRatio * liveBytes;
@@ -398,8 +402,8 @@ export class ValueFiles {
   }
 
   /**
-   * Returns the last file that long readers keep, so that a copy would only take more space. Short
-   * readers do not count, because a busy server always has one, and it may need every file.
+   * Returns the last file that long-running readers hold. Copying such a file would free nothing.
+   * Short readers do not count, because a busy server always has one, and it may need every file.
    */
   private lastSpared(): number {
     const { lastReader = 0 } = Array.from(this.unlinked.values()).at(-MOST_UNLINKED) ?? {};
@@ -425,7 +429,7 @@ export class ValueFiles {
     }
     const left = changed.get(number) ?? use;
     if (left !== undefined && left.liveBytes !== 0) {
-      // If every entry was found, the rest was counted for links that are damaged or lost.
+      // If the file is intact, the remaining live bytes belong to links that are damaged or lost.
       const { offset = 0, bytes: last } = entries.at(-1) ?? {};
       const isWhole = offset + (last?.length ?? 0) === left.bytes;
       if (isWhole && entries.every(({ bytes }) => isIntactEntry(bytes))) {
@@ -442,7 +446,7 @@ export class ValueFiles {
     if (left === undefined || (left.liveBytes === 0 && this.files.has(number))) this.retire(number);
   }
 
-  /** True if a reader up to `lastReader` is open that began after the file was made. */
+  /** True if a reader up to `lastReader` is open that started after the file was created. */
   private isHeld(file: number, lastReader: number): boolean {
     for (const [reader, lastFile] of this.readers) {
       if (lastFile >= file) return reader <= lastReader;

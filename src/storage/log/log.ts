@@ -19,11 +19,11 @@ import { remedyFor, StorageError, systemCode, toError } from '../storage-error.j
 import { sized } from '../test-sizes.js';
 
 export interface LogSettings {
-  /** Size of a segment file. A start reads the last one to its end. */
+  /** Size of a segment file. At startup, the last segment is read completely. */
   readonly segmentBytes: number;
   /** Bytes kept for the catch-up of other servers, even if this server no longer needs them. */
   readonly retainBytes: number;
-  /** Most zeros that are written ahead at rest: see `Preallocation`. Default: a segment. */
+  /** Most bytes that are preallocated while idle: see `Preallocation`. Default: a segment. */
   readonly zeroBytes?: number;
   /**
    * True if a group counts as durable only while its file still has its path (D2). Writes to a
@@ -38,33 +38,33 @@ export const DEFAULT_LOG_SETTINGS: LogSettings = {
 };
 
 export interface LogPorts {
-  /** Called once. Nothing becomes durable afterwards; the process must end. */
+  /** Called once. Nothing becomes durable afterwards; the process must exit. */
   readonly onFatal: (error: StorageError) => void;
-  /** Called when a part of the log is damaged that only other servers need. This one continues. */
+  /** Called for damage in a part of the log that only other servers need. It is not fatal. */
   readonly onDamage?: (error: StorageError) => void;
   readonly files?: LogFiles;
 }
 
-/** Each read takes a turn of the event loop, and a catch-up must be faster than the writes. */
+/** Read size for a catch-up. Each read takes a turn of the event loop, and must outpace writes. */
 const CATCH_UP_WINDOW_BYTES = 1024 * 1024;
 const REPLAY_WINDOW_BYTES = 4 * 1024 * 1024;
-/** Groups up to this size have a write or two. */
+/** Groups up to this size, about one or two writes, may be written synchronously. */
 const LONE_BYTES = 1024;
-/** A blocking write may take this long, ms. The time beyond it is its excess. */
+/** A synchronous write may take this long, ms. Any time beyond it is its excess. */
 const QUICK_MS = 1;
 /** For each ms of excess, groups go to the thread pool for this many ms. */
 const POOL_FACTOR = 20;
-/** Excess that is forgiven after a quick period, because fast disks are late at times, too, ms. */
+/** Excess that is tolerated after a fast period, ms, because even fast disks are slow at times. */
 const TOLERATED_MS = 20;
 
 /**
- * The log of a server. Records are written in groups. One write and one flush are under way at a
+ * The write-ahead log of a server, with group commit. One write and one flush are in progress at a
  * time, and records appended meanwhile form the next group.
  */
 export class Log {
   /** Position after the last appended record. Positions count bytes since the log was created. */
   end: number;
-  /** Called when a group is durable. `hasBlocked`: the event loop waited for the `ms`. */
+  /** Called when a group is durable. `hasBlocked` is true if the write blocked the event loop. */
   onFlush: (ms: number, hasBlocked: boolean) => void = () => undefined;
   /** True if the disk is short of space, so only records that this server needs are kept. */
   private isShort = false;
@@ -82,7 +82,7 @@ export class Log {
   private failed = false;
   /** Until then every group is written in the thread pool, monotonic ms. */
   private poolUntilMs = 0;
-  /** Number of groups that were ever taken to be written. */
+  /** Number of groups whose write has started. */
   private groupsTaken = 0;
   /** Entries and other records in the group that is being gathered. */
   private writes = 0;
@@ -106,8 +106,8 @@ export class Log {
   }
 
   /**
-   * Opens the log and cuts a torn tail; the rest is durable. Throws StorageError. This server needs
-   * the log from `from` on. Retained records before it are indexed on the first request.
+   * Opens the log and truncates a torn tail; the rest is durable. Throws StorageError. This server
+   * needs the log from `from` on. Retained records before it are indexed on the first request.
    */
   static async open(
     directory: string,
@@ -179,7 +179,7 @@ export class Log {
   /**
    * Reads durable entries of a replicated log from `from` on, about `limitBytes` and at least one
    * if there is one. Empty if none is durable yet; null if they are no longer retained. `isFormer`:
-   * the replicated log was dropped or regrouped.
+   * the replicated log was dropped, split or merged.
    */
   async readEntries(
     log: LogId,
@@ -338,8 +338,8 @@ export class Log {
   }
 
   /**
-   * Writes a small group while everything waits, because the way through the thread pool takes as
-   * long as the disk does. Returns false if the group is large, or if the disk was slow lately.
+   * Writes a small group synchronously, because the round trip through the thread pool takes as
+   * long as the disk does. Returns false if the group is large, or if the disk was slow recently.
    */
   private writeLone(group: Buffer, offset: number): boolean {
     const { file } = this.last;
@@ -376,9 +376,7 @@ export class Log {
     this.notifying = false;
   }
 
-  /**
-   * Stops the log. A second flush may falsely succeed, so none follows (design: Replication, 6).
-   */
+  /** Stops the log for good. A failed flush is not retried, because a retry may falsely succeed. */
   private fail(cause: Error): void {
     if (this.failed) return;
     this.failed = true;

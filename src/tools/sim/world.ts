@@ -38,12 +38,12 @@ const LOOK_MS = 5;
 const CLOSE_MS = 0.5;
 /** Wall-clock time at which a run begins. */
 const START_MS = 1_700_000_000_000;
-/** Most that two wall clocks differ without a fault. Each run draws one. */
+/** Maximum skew between two wall clocks without a fault. Each run draws one of these values. */
 const SKEWS_MS = [2, 2, 2000];
 /** A server whose clock is behind may rightly refuse a session this far ahead: docs/limits.md. */
 const FAR_AHEAD_MS = 12 * 3_600_000;
 
-/** Gives requests their users, and checks the permissions of those. */
+/** Assigns users to requests, and checks their permissions. */
 export interface Users {
   readonly checker: PermissionChecker;
   /** Returns the operation as it arrives from a node. */
@@ -90,7 +90,7 @@ export class Host {
     this.keepRegistered(this.life);
   }
 
-  /** `lost`: number of records at the end of the log that are lost although they were durable. */
+  /** Crashes the machine. The last `lost` log records are lost although they were durable. */
   crash(lost = 0): void {
     if (!this.up) return;
     this.life += 1;
@@ -99,7 +99,7 @@ export class Host {
     this.process = null;
   }
 
-  /** Ends the process only. Unlike after `crash`, the machine closes and refuses connections. */
+  /** Kills only the process. Unlike after `crash`, the machine closes and refuses connections. */
   kill(): void {
     if (!this.up) return;
     this.crash();
@@ -130,7 +130,7 @@ export class Host {
     return held.every(({ state }) => state.verified);
   }
 
-  /** Kills the server. It cannot start before it has a disk again. */
+  /** Crashes the machine and breaks its disk. It cannot start until `repair` gives it a new one. */
   breakDown(): void {
     this.crash();
     this.broken = true;
@@ -156,7 +156,7 @@ export class Host {
     this.process?.overrideWall(errorMs);
   }
 
-  /** The view leader no longer counts this start of the server. */
+  /** Call when the view leader no longer knows this process, which must then register again. */
   forgotten(): void {
     this.registeredWith = null;
   }
@@ -168,8 +168,8 @@ export class Host {
   }
 
   /**
-   * Registers in every new tenure of a view leader until it answers. A known server serves
-   * meanwhile (V3).
+   * Registers with each new active view leader, retrying until it answers. A server that is already
+   * a member keeps serving meanwhile (V3).
    */
   private keepRegistered(life: number): void {
     if (this.life !== life) return;
@@ -245,7 +245,8 @@ export class Host {
     }
     this.disk.ordinal = answer.ordinal;
     this.world.nodes.set(answer.ordinal, this.node);
-    // Clients use addresses. An earlier disk here may have been lost before it learned its ordinal.
+    // Maps all ordinals with this address, because clients connect by address. An earlier disk here
+    // may have been lost before it learned its ordinal.
     for (const { ordinal, address } of answer.view.members.values()) {
       if (address === addressOf(this.node)) this.world.nodes.set(ordinal, this.node);
     }
@@ -284,7 +285,7 @@ export class World implements ServerWorld, LeaderWorld {
   shortChunks: number;
   /** Most records that a scan of a store returns at once. */
   pageRecords = 5;
-  /** True if no fault of this run lets a value outlive its time to live by much. */
+  /** True if no fault of this run can delay the expiry of a value by much. */
   isPunctual = false;
   /** See `SKEWS_MS`. */
   readonly skewMs: number;
@@ -298,7 +299,7 @@ export class World implements ServerWorld, LeaderWorld {
   readonly retired = new Set<Ordinal>();
   /** For checkers: called when a server has logged a change of a causal bucket. */
   onCausal: (server: Ordinal, change: CausalChange, bucket: BucketId) => void = () => undefined;
-  /** For checkers: called when a server starts that has lost its causal writes above `kept`. */
+  /** For checkers: called when a server starts after losing its causal writes above `kept`. */
   onOldDisk: (server: Ordinal, kept: number) => void = () => undefined;
   /** For checkers, by client: called when a server answers any attempt of an operation. */
   readonly onAnswer = new Map<Node, (operation: Operation, result: Result) => void>();
@@ -335,8 +336,8 @@ export class World implements ServerWorld, LeaderWorld {
 
   /**
    * Returns the step that a fault may apply to a wall clock, ms. A replica whose clock is more than
-   * `TIME_ERROR` behind may serve an expired causal value again, so beside such values that step
-   * goes forward instead.
+   * `TIME_ERROR` behind may serve an expired causal value again, so in runs with such values the
+   * step goes forward instead.
    */
   allowedWallStep(byMs: number): number {
     if (byMs * STEPS >= -TIME_ERROR) return byMs;
@@ -345,7 +346,7 @@ export class World implements ServerWorld, LeaderWorld {
     return byMs;
   }
 
-  /** `wallErrorMs`: error of the machine's wall clock. Its usual difference outlasts restarts. */
+  /** Creates a process's clocks. The machine's skew survives restarts; `wallErrorMs` adds to it. */
   newClock(random: Prng, node: Node, wallErrorMs: number): ProcessClock {
     const { drift } = this.settings;
     const drawnMs = START_MS + random.between(-this.skewMs / 2, this.skewMs / 2);
@@ -354,7 +355,7 @@ export class World implements ServerWorld, LeaderWorld {
     return new ProcessClock(this.clock, random.between(1, drift), wallOffsetMs, wallErrorMs);
   }
 
-  /** Most that a value may end early or late, because wall clocks differ and are rounded. */
+  /** Most that a value may expire early or late, ms, because wall clocks differ and are rounded. */
   get expiryErrorMs(): number {
     return this.clock.wasWallWrong ? Infinity : this.skewMs + 2;
   }
@@ -364,7 +365,7 @@ export class World implements ServerWorld, LeaderWorld {
     return START_MS + this.clock.now;
   }
 
-  /** Removes a server, unless another disk lies, as this one may have the only copy of data. */
+  /** Removes a server, unless a disk has lost data, as this server may then have the only copy. */
   remove({ disk }: Host): void {
     if (this.suspect === null) this.leader.remove(disk.id);
   }
@@ -452,9 +453,9 @@ export class World implements ServerWorld, LeaderWorld {
   }
 
   /**
-   * Nothing in the simulation makes replicas differ, or damages all copies of a record (D7). A key
-   * may be lost only while its intact copies are on servers that are down or out of sync. It must
-   * be back at the end of the run.
+   * Reports false alarms. Nothing in the simulation makes replicas differ, or damages all copies of
+   * a record (D7). A key may be lost only while its intact copies are on servers that are down or
+   * out of sync. It must be back at the end of the run.
    */
   onAlarm({ kind, bucket, sequence, detail, key = '' }: Alarm, view: View): void {
     if (kind !== 'differs' && kind !== 'lost') return;

@@ -22,20 +22,20 @@ import {
 } from './identity.js';
 import { Rule } from './rules.js';
 
-/** Why a call is refused or ended that began with a valid certificate or token. */
+/** The error for a call whose certificate or token has expired or was revoked after it started. */
 export const IS_OVER = 'the certificate or token is not accepted any more';
 /** Precedes a token in the field `authorization`. */
 export const BEARER = 'Bearer ';
-/** Field with the name of the user whose call a server forwards. */
+/** Header with the name of the user whose call a server forwards. */
 export const USER_FIELD = 'kvs-user';
-/** Field with the address of that user. */
+/** Header with the address of the forwarded call's user. */
 export const ADDRESS_FIELD = 'kvs-address';
-/** Field with the hash of that user's token, because the server's view may be out of date. */
+/** Header with the hash of that user's token, because the forwarder's view may be out of date. */
 export const TOKEN_FIELD = 'kvs-token-hash';
-/** Field with the end of that user's certificate, ms since 1970. */
+/** Header with the expiry time of that user's certificate, ms since 1970. */
 const ENDS_FIELD = 'kvs-ends';
 
-/** Returns the fields with which a daemon makes a call in the name of its sender. */
+/** Returns the headers with which a daemon forwards a call on behalf of its sender. */
 export function fieldsFor({ role, name, address, tokenHash, endsMs }: Identity): HeaderField[] {
   if (role !== Role.User) return [];
   const fields: HeaderField[] = [
@@ -54,9 +54,9 @@ const HANDSHAKE_MS = 5000;
 
 /** Protects the ports of a daemon: identifies clients, and decides which methods each may call. */
 export interface Guard {
-  /** Null: connections are not encrypted. */
+  /** Null if connections are not encrypted. */
   readonly tls: TlsOptions | null;
-  /** For the daemon's own connections. */
+  /** Credentials for the daemon's outgoing connections. */
   readonly credentials: Credentials;
   readonly validity: readonly Validity[];
   /** Throws `INSECURE` for an address at which any machine could use the daemon. */
@@ -69,8 +69,8 @@ export interface Guard {
   /** Returns the sender of a request. `peer`: the client of its connection. */
   identityOf(peer: Identity, fields: HeaderFields): Identity;
   /**
-   * Returns why the sender may not call a method with this rule now; null if it may. `method`: its
-   * name or path.
+   * Returns why the sender may not call a method with this rule now; null if it may. `method` is
+   * the method's name or path.
    */
   refusal(rule: Rule, sender: Identity, method: string): Partial<ServiceError> | null;
 }
@@ -86,7 +86,7 @@ export interface GuardOptions {
   readonly insecure: boolean;
 }
 
-/** `warn`: receives risks, and the reason why changed certificates are not used. */
+/** Creates a daemon's guard. `warn` receives risks, and why changed certificates are not used. */
 export function guardOf(
   { certsDir, insecure }: GuardOptions,
   users: () => Users,
@@ -145,7 +145,7 @@ export class OpenGuard implements Guard {
   }
 }
 
-/** Accepts TLS connections only, and knows clients by their certificates and tokens. */
+/** Accepts TLS connections only, and identifies clients by their certificates and tokens. */
 export class TlsGuard implements Guard {
   readonly tls: TlsOptions;
   readonly credentials: Credentials;
@@ -161,7 +161,7 @@ export class TlsGuard implements Guard {
       ...files.content,
       minVersion: 'TLSv1.3',
       requestCert: true,
-      // Requests of unknown clients are refused one by one, so that each learns the reason.
+      // Unknown clients pass the handshake, so that each request can be refused with a reason.
       rejectUnauthorized: false,
       handshakeTimeout: HANDSHAKE_MS,
       // A resumed session would skip the check of the certificate.
@@ -204,7 +204,7 @@ export class TlsGuard implements Guard {
       const user = this.bearer(name, hash, address);
       return { ...user, isOver: () => user.isOver() || peer.isOver() };
     }
-    // Clients of etcd send the answer of `Authenticate` as `token`, which may be empty before.
+    // etcd's clients send the result of `Authenticate` as `token`, which may be empty until then.
     const authorization =
       valueOf(fields, 'authorization') ?? (valueOf(fields, 'token') || undefined);
     return authorization === undefined ? peer : this.identityOfToken(authorization, peer.address);
@@ -216,7 +216,7 @@ export class TlsGuard implements Guard {
     return this.bearer(name, createHash('sha256').update(token).digest('hex'), address);
   }
 
-  /** Returns the sender of a token with this hash. */
+  /** Returns the identity of the bearer of the token with this hash. */
   private bearer(name: string, hash: string, address: string): Identity {
     const problem = this.problemOfToken(name, hash);
     if (problem !== '') {
@@ -231,7 +231,7 @@ export class TlsGuard implements Guard {
 
   /** Returns why a token is refused; '' if it is valid. */
   private problemOfToken(name: string, hash: string): string {
-    // The time of the comparison could reveal a hash at most, from which no token can be computed.
+    // Not constant-time: timing could reveal at most a hash, from which no token can be computed.
     for (const token of this.users().get(name)?.tokens ?? []) {
       if (token.hash === hash) return isExpired(token, Date.now()) ? 'the token has expired' : '';
     }

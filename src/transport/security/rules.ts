@@ -1,14 +1,14 @@
 import type { REQUESTS } from '../../wire/gen/fields.js';
 
 /**
- * The clients that may call a method. `User`: all with a certificate or a token; operations on keys
- * are judged by the core, key by key. `Monitor`: administrators and the user `monitor`.
- * Servers may call everything.
+ * The clients that may call a method. `User`: all with a certificate or a token; the core checks
+ * operations key by key. `Monitor`: administrators and the user `monitor`. Servers may call
+ * everything.
  */
 export const Rule = { Anyone: 0, User: 1, Admin: 2, Server: 3, Monitor: 4 } as const;
 export type Rule = (typeof Rule)[keyof typeof Rule];
 
-/** A method without a rule does not compile. */
+/** Rules of kvs's own methods. The type makes a method without a rule a compile error. */
 const OWN: Readonly<Record<keyof typeof REQUESTS, Rule>> = {
   '/kvs.v1.KeyValueService/Exchange': Rule.User,
   '/kvs.v1.KeyValueService/Get': Rule.User,
@@ -89,7 +89,7 @@ export function ruleOfMethod(path: string): Rule {
   return METHODS.get(path) ?? (OF_ETCD.test(path) ? Rule.User : Rule.Server);
 }
 
-/** Returns the path for the audit log. Unknown paths share a name, because clients invent them. */
+/** Returns the path for the audit log. Unknown paths share one name, as clients can invent any. */
 export function nameOfPage(path: string): string {
   return Object.hasOwn(PAGES, path) ? path : '*';
 }

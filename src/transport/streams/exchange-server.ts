@@ -24,27 +24,27 @@ const OVERLOADED = refused(Code.Overloaded, NO_MEMORY);
 
 /** Most invalid operations that are refused one by one; with more, the stream is closed. */
 const MOST_REFUSED = 16;
-/** This number of answers leaves at once if it is at least half of the open operations. */
+/** This many answers are sent at once if they are at least half of the open operations. */
 const HALF = 32;
-/** This number of answers leaves at once in any case. */
+/** This many answers are always sent at once. */
 const MANY = 128;
 
 /**
- * The receiving end. A frame is submitted in one pass, and the answers of one turn of the event
- * loop share a frame. They leave earlier when half of the open operations are answered, so the
- * client works on them while the server works on the rest. If other servers take part in writes,
- * only `MANY` answers leave early, because the client would send its next writes in two groups, and
- * each group costs time on every server.
+ * The server's side of an `Exchange` stream. A frame is submitted in one pass, and the answers of
+ * one turn of the event loop share a frame. They are sent earlier when half of the open operations
+ * are answered, so the client works on them while the server works on the rest. If writes are
+ * replicated, answers are sent early only at `MANY`, because the client would otherwise send its
+ * next writes in two groups, and each group costs time on every server.
  *
- * If a client does not read, the server stops reading from it. Large answers wait or are read
- * again later (`Batch`). If the others exceed its budget, the client is cut off.
+ * If a client does not read, the server stops reading from it. Large answers wait or are read again
+ * later (`Batch`). If the other answers exceed the client's budget, its stream is closed.
  */
 export class ExchangeServer {
   isOpen = true;
   private outstanding = 0;
   /** Bytes of the operations that are not answered. */
   private outstandingBytes = 0;
-  /** Number of answers since some last left. */
+  /** Number of answers since the last flush. */
   private answered = 0;
   /** True if the client sends no more, but still reads answers. */
   private isEnding = false;
@@ -52,13 +52,13 @@ export class ExchangeServer {
   private passing = false;
   private scheduled = false;
   private readonly out = new ProtobufWriter();
-  /** Complete frames that wait for room, and their bytes. */
+  /** Complete frames that wait for space in the send buffer, and their bytes. */
   private frames: Buffer[] = [];
   private framesBytes = 0;
   private readonly outflow: Outflow;
-  /** Null: the client is not limited. */
+  /** Null if the client has no rate limit. */
   private readonly throttle: Throttle | null;
-  /** Carry out frames that arrived when the client had used up its quota. */
+  /** Functions that submit the frames which arrived while the client was over its rate limit. */
   private readonly late: (() => void)[] = [];
   readonly scans: ScanQueue;
 
@@ -92,7 +92,7 @@ export class ExchangeServer {
     call.accept?.();
   }
 
-  /** Counts answers that wait for room. */
+  /** Charges the bytes of buffered frames to the call's memory budget. */
   private keep(bytes: number): void {
     this.framesBytes += bytes;
     this.call.memory.add(bytes);
@@ -152,9 +152,10 @@ export class ExchangeServer {
     }
     if (ids.length === 0) return;
     const { role } = this.call.sender;
-    // A server forwards the operations of each user on a connection of their own.
+    // A server forwards each user's operations on a separate connection.
     if (role === Role.Server) this.call.memory.assign(operations[0]!.identity);
-    // They have had their turn at that server. Without certificates, only the hops show one.
+    // Forwarded operations have already queued at the first server. Without certificates, only the
+    // hop count shows that the sender is a server.
     if (role !== Role.User && operations[0]!.hops > 0) this.call.memory.isOfServer = true;
     this.outstanding += ids.length;
     const bytes = frame.length + ids.length * OBJECT_BYTES;
@@ -195,7 +196,7 @@ export class ExchangeServer {
     else if (this.throttle?.isOn === true) this.call.pause(false);
   }
 
-  /** Refuses an operation that cannot be read. The others of the frame are carried out. */
+  /** Refuses an operation that cannot be decoded. The others of the frame are executed. */
   private refuse(why: Result, id: number): void {
     this.sink.onRefused?.(null, why.code);
     this.outstanding += 1;
@@ -218,7 +219,7 @@ export class ExchangeServer {
     this.resume();
   }
 
-  /** Large answers need not wait for earlier frames, because they gain nothing by gathering. */
+  /** Large answers need not wait for earlier frames, because they gain nothing from batching. */
   private get mayWrite(): boolean {
     const { out, outflow } = this;
     return (
@@ -265,7 +266,7 @@ export class ExchangeServer {
 
   private isFull(): boolean {
     const { outstanding, outstandingBytes, pausedBytes } = STREAM_LIMITS;
-    // Our own clients stop earlier, because a server that does not read answers no ping either.
+    // Our library stops at half these limits, because a server that stops reading answers no ping.
     if (this.outstanding >= 2 * outstanding || this.unread > pausedBytes) return true;
     return this.outstandingBytes > 2 * outstandingBytes || !this.call.memory.hasCapacity(0, true);
   }

@@ -14,28 +14,28 @@ import { type Ask, isRefusal } from './requests.js';
 
 /** Bytes of the ranges in one request. Watchers of further ranges wait for a later pass. */
 const RANGES_BYTES = 256 * 1024;
-/** One backlog is held at a time, and counts for no user. */
+/** A no-op memory account: only one backlog is held at a time, so no user is charged for it. */
 const UNCOUNTED = { add: (): void => undefined, hasCapacity: (): boolean => true };
 
 /**
  * Reads the history once for all watchers of a namespace on this server that are behind the feed.
  *
- * A pass goes from the oldest position to the feed, and takes up the watchers that it meets.
+ * A pass reads from the oldest position up to the feed, and serves the watchers that it meets.
  * Watchers behind it wait for the next pass, so that new ones cannot hold it back. Every second
- * read is for the watcher that is closest to the feed, so that a short delay stays short. It never
- * waits for a stream: one that has no room is left behind.
+ * read is for the watcher that is closest to the feed, so that a short lag stays short. It never
+ * waits for a stream: one whose buffer is full is left behind.
  */
 export class CatchUp {
-  /** Watchers that were served last come last. */
+  /** The lagging watchers. The most recently served ones come last. */
   private readonly waiting = new Set<Follower>();
-  /** The pass has come this far, and ends at `end`. */
+  /** The current pass has reached this revision, and stops at `end`. */
   private reached: Revision = 0;
   private end: Revision = 0;
   private isTurnOfClosest = false;
   private isRunning = false;
 
   constructor(
-    /** Reads as this server, so permissions are checked by the view with this epoch. */
+    /** Reads with this server's rights. Streams check permissions against the view of `epoch`. */
     private readonly source: { readonly ask: Ask; epoch(): Epoch },
     private readonly feed: { readonly position: Revision },
   ) {}
@@ -80,7 +80,7 @@ export class CatchUp {
       .toSorted(byPosition);
   }
 
-  /** Reads from the position of `first`, also for other watchers. Returns how far it has come. */
+  /** Reads from the position of `first`, also for other watchers. Returns the revision reached. */
   private async readFor(first: Follower): Promise<Revision> {
     const { source, feed } = this;
     const [{ ask }, { after }] = [source, first];
@@ -93,7 +93,7 @@ export class CatchUp {
       return backlog.upTo;
     } catch (error) {
       if (isRefusal(error, 'COMPACTED')) this.refuse(members, error);
-      // Such as a lost value, which must fail only the watchers of its key.
+      // A permanent error, such as a lost value, must fail only the watchers of its key.
       else if (!(error instanceof KvsError && error.retryable)) this.leaveAlone(first);
       return after;
     }
@@ -152,7 +152,7 @@ export class CatchUp {
     flush();
   }
 
-  /** Ends the watchers whose next revision is compacted. */
+  /** Cancels the watchers whose next revision is compacted. */
   private refuse(members: readonly Follower[], error: KvsError): void {
     const last = Math.max(members[0]!.after, (error.oldestRevision ?? 0) - 2);
     const ended = members.filter((one) => one.after <= last && this.waiting.has(one));
@@ -160,7 +160,7 @@ export class CatchUp {
     for (const stream of new Set(ended.map((one) => one.stream))) stream.flush();
   }
 
-  /** Ensures progress if a shared read cannot serve even its first watcher. */
+  /** Lets a watcher read by itself. This ensures progress if a shared read cannot serve it. */
   private leaveAlone(follower: Follower): void {
     if (follower.stream.isReady && this.waiting.delete(follower))
       follower.stream.readAlone(follower);

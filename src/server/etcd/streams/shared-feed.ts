@@ -27,16 +27,16 @@ import { type Ask, isRefusal, newestRevision } from './requests.js';
 const ALL_KEYS: KeyRange = { start: '', end: '' };
 /** Longest wait of a poll at the primary, ms. */
 const WAIT_MS = 1000;
-/** Selecting from this number of keys is one unit of work, as is a transaction for a watcher. */
+/** Filtering this many keys counts as one unit of work, like one transaction for one watcher. */
 const KEYS_PER_UNIT = 4;
 /**
- * If an answer has more transactions than this, the namespace is busy, and runs of about
- * `RUN_BYTES` share a response, as they do in a backlog. A client spends more time on a response
- * than on an event.
+ * If an answer has more transactions than this, the namespace is busy, and they are batched into
+ * responses of about `RUN_BYTES`, as in a backlog. A client spends more time on a response than on
+ * an event.
  */
 const FEW_CHANGES = 4;
 const RUN_BYTES = 64 * 1024;
-/** Follows only a forced removal of the last copies, which loses data. */
+/** Occurs only after a forced removal of the last copies, which loses data. */
 const WENT_BACK = ownError(
   'FAILED_PRECONDITION',
   'the namespace has lost revisions that this watch has seen',
@@ -44,7 +44,7 @@ const WENT_BACK = ownError(
 );
 
 export interface FeedSource {
-  /** Makes one attempt as this server, which may read all keys. */
+  /** Sends one request without retries, with this server's right to read all keys. */
   readonly ask: Ask;
   /** Epoch of the view by which streams check their permissions. */
   epoch(): Epoch;
@@ -61,9 +61,9 @@ interface Round {
 }
 
 /**
- * One poll for all watchers of a namespace on this server. It follows all keys, so
+ * One long poll for all watchers (followers) of a namespace on this server. It covers all keys, so
  * its position is the progress of every follower. It never waits for a follower: one that cannot
- * take a transaction leaves, gets it from `catchUp`, and returns.
+ * accept a transaction leaves the feed, gets it from `catchUp`, and rejoins.
  */
 export class SharedFeed {
   /** Every follower has been offered its events up to this revision, and none after it. */
@@ -81,7 +81,7 @@ export class SharedFeed {
   private previousWanted = 0;
   private isRunning = false;
   private turnWork = 0;
-  /** The request for the newest revision that is under way, and the one that follows it. */
+  /** The request for the newest revision that is in flight, and the one that follows it. */
   private asked: Promise<unknown> = Promise.resolve();
   private nextAsked: Promise<Revision> | null = null;
 
@@ -89,7 +89,10 @@ export class SharedFeed {
     this.catchUp = new CatchUp(source, this);
   }
 
-  /** Callers share a request that begins after their calls, because it counts for no user (R2). */
+  /**
+   * Returns the newest revision. Concurrent callers share one request, which starts after their
+   * calls, because it is charged to no user (R2).
+   */
   newestRevision(signal: AbortSignal): Promise<Revision> {
     const ask = (): Promise<Revision> => {
       const answer = newestRevision(this.source.ask, ALL_KEYS);
@@ -131,7 +134,10 @@ export class SharedFeed {
     follower.after = Math.max(follower.after, this.position);
   }
 
-  /** Ends only between polls, so that streams that come and go cannot pile them up. */
+  /**
+   * Polls until no stream is left. It stops only between polls, so that streams that open and close
+   * quickly cannot accumulate polls.
+   */
   private async run(): Promise<void> {
     while (this.streams.size > 0) {
       try {
@@ -188,12 +194,12 @@ export class SharedFeed {
     return { due, end };
   }
 
-  /** `first`: the first revision of the run. */
+  /** Offers a batch of transactions to their followers. `first` is its first revision. */
   private deliver(due: Due, first: Revision, round: Round): void {
     const { workOf, isChecked } = round;
     const deliveries = new Map<string, Delivery | null>();
     for (const [follower, changes] of due) {
-      // An earlier offer may have ended it.
+      // An earlier offer may have cancelled this follower.
       if (!this.followers.has(follower)) continue;
       const { stream, after } = follower;
       const name = after < first ? follower.selection : `${after} ${follower.selection}`;
@@ -213,7 +219,7 @@ export class SharedFeed {
     }
   }
 
-  /** Returns null if the answer lacks replaced values or deleted keys that are selected. */
+  /** Returns the follower's events; null if the answer lacks previous values or deleted keys. */
   private deliveryOf(changes: readonly Change[], by: Selection, round: Round): Delivery | null {
     if (by.wantsPrevious && !round.hasPrevious) return null;
     const events: KeyEvent[] = [];
