@@ -202,7 +202,8 @@ export async function runDaemon<Settings>(
   program.configureOutput({ writeOut: print });
   // Data, keys and logs are for the user of the daemon only.
   process.umask(0o077);
-  // An exception could end only the call that caused it, and the wrong state would be stored later.
+  // An exception could abort only the call that caused it, and the wrong state would be stored
+  // later.
   setAssertionHandler((invariant) => process.exit(told(program, assertionError(invariant))));
   try {
     program.parse(argv, { from: 'user' });
@@ -254,13 +255,13 @@ async function live(
   await removePorts(options);
   if (end === null) {
     notifyManager('STOPPING=1', log);
-    // A stop would wait without end for a log that has failed.
+    // A stop would wait forever for a log that has failed.
     end = await Promise.race([running.stop().then(() => null), ended]);
   }
   if (end !== null) {
     flushFolded(log);
     log.error('stopping because of a failure, which the next line names');
-    // After a failure the process may not end by itself.
+    // After a failure the process may not exit by itself.
     process.exit(told(program, end.error));
   }
   flushFolded(log);
@@ -269,8 +270,8 @@ async function live(
 }
 
 /**
- * Resolves with the first signal. The second one ends the process at once, and so does the first if
- * nothing is running yet.
+ * Resolves with the first signal. The second one terminates the process at once, and so does the
+ * first if nothing is running yet.
  */
 function firstSignal(runs: () => boolean, log: Logger): Promise<void> {
   return new Promise((resolve) => {

@@ -122,7 +122,7 @@ function ensureHome(): void {
   }
 }
 
-/** Converts an error of Commander; null if it only ended after `--help` or `--version`. */
+/** Converts an error of Commander; null if it only exited after `--help` or `--version`. */
 export function usageFailure(error: CommanderError, program: string): Failure | null {
   if (error.exitCode === 0) return null;
   const [first = '', ...rest] = error.message.replace(/^error: |\.$/g, '').split('\n');

@@ -9,7 +9,7 @@ export const MARK = `KVS_PARENT_${process.pid}`;
 const HAS_PROC = existsSync('/proc/self/stat');
 
 /**
- * Reads the target of `kill`, and ends it if the input is closed. If this process dies between the
+ * Reads the target of `kill`, and kills it if the input is closed. If this process dies between the
  * start of the program and naming it, the target is every process with the variable `MARK`.
  */
 const WATCHDOG = `trap '' HUP INT QUIT TERM USR1 USR2
@@ -88,7 +88,7 @@ export class ProcessTree {
 }
 
 /**
- * A shell that ends a program if this process dies first, also by SIGKILL. It replaces
+ * A shell that kills a program if this process dies first, also by SIGKILL. It replaces
  * PR_SET_PDEATHSIG, which needs native code.
  */
 export class Watchdog {

@@ -11,7 +11,9 @@ const LOOK_MS = 50;
 const LEFT_MS = 1000;
 /** Time that a program has to restore the terminal after Ctrl-Z, ms. */
 const SUSPEND_MS = 100;
-/** Signals that end a process by default and do not report a fault of its own, except SIGINT. */
+/**
+ * Signals that terminate a process by default and do not report a fault of its own, except SIGINT.
+ */
 const ENDING = (
   [
     'SIGHUP',
@@ -45,13 +47,16 @@ export interface ProgramOptions {
   readonly onLeftBehind?: () => void;
 }
 
-/** Passes the signals of this process on to a program, and ends the program if its lock is lost. */
+/**
+ * Passes the signals of this process on to a program, and terminates the program if its lock is
+ * lost.
+ */
 class Supervisor {
   private tree: ProcessTree | null = null;
   private readonly received = new Set<NodeJS.Signals>();
   private killing: NodeJS.Timeout | undefined;
 
-  /** Listens before the program starts, so that no signal ends this process in between. */
+  /** Listens before the program starts, so that no signal terminates this process in between. */
   constructor(private readonly options: ProgramOptions) {
     for (const name of ['SIGINT', ...ENDING]) process.on(name, this.forward);
     process.on('SIGTSTP', this.suspend);
@@ -59,7 +64,7 @@ class Supervisor {
     options.lost?.addEventListener('abort', this.terminate);
   }
 
-  /** Resolves to the exit code of the program when it and the processes that count have ended. */
+  /** Resolves to the exit code of the program when it and the processes that count have exited. */
   async run(child: ChildProcess, tree: ProcessTree): Promise<number> {
     const { received, options } = this;
     this.tree = tree;
@@ -115,15 +120,15 @@ class Supervisor {
     setTimeout(() => {
       this.tree?.signal('SIGSTOP');
       process.kill(process.pid, 'SIGSTOP');
-      // After SIGCONT. The timer that ends an expired lease runs before this one.
+      // After SIGCONT. The timer that handles an expired lease runs before this one.
       setTimeout(() => this.tree?.signal('SIGCONT'), LOOK_MS);
     }, SUSPEND_MS);
   };
 }
 
 /**
- * Runs a program, passes signals on to it, and does not end before it. Resolves to its exit code,
- * or to 128 and the number of the signal that ended it. See docs/command-line.md.
+ * Runs a program, passes signals on to it, and does not exit before it. Resolves to its exit code,
+ * or to 128 and the number of the signal that terminated it. See docs/command-line.md.
  */
 export async function runProgram(
   [program = '', ...args]: readonly string[],
@@ -151,7 +156,7 @@ export async function runProgram(
     }
     const tree = new ProcessTree(child, isApart);
     watchdog?.watch(tree);
-    // A program that does not read its input may end before it is written.
+    // A program that does not read its input may exit before it is written.
     child.stdin?.on('error', () => undefined);
     child.stdin?.end(input);
     return await supervisor.run(child, tree);
@@ -162,8 +167,8 @@ export async function runProgram(
 }
 
 /**
- * Aborts `work` on a signal other than SIGINT. When the work has ended, `onEnded` gets the signal,
- * and by default ends this process with it.
+ * Aborts `work` on a signal other than SIGINT. When the work has finished, `onEnded` gets the
+ * signal, and by default terminates this process with it.
  */
 export async function unlessEnded<T>(
   work: (ends: AbortSignal) => Promise<T>,

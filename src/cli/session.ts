@@ -81,7 +81,7 @@ interface GlobalOptions {
 /** One run of `kvs-client`: its global options, its output and its exit code. */
 export class Session {
   exitCode: number = Exit.Done;
-  /** True if Ctrl-C neither ends the command nor changes its exit code. */
+  /** True if Ctrl-C neither stops the command nor changes its exit code. */
   endsItself = false;
   /** After Ctrl-C a command has this time to clean up, and to report what it has done. */
   shutdownMs = 500;
@@ -143,7 +143,7 @@ export class Session {
     await this.store.attach(STORE_START_MS);
   }
 
-  /** Ends the use of `--data-dir`. */
+  /** Releases the store of `--data-dir`. */
   async release(): Promise<void> {
     await this.store?.release();
   }

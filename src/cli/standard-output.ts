@@ -6,8 +6,8 @@ import { CommandError, Exit } from './exit-code.js';
 import type { Terminal } from './output.js';
 
 /**
- * Returns standard output, whose failure ends the process with a code other than 0. `report` prints
- * that failure, unless the reader has closed the pipe, as `head` does.
+ * Returns standard output, whose failure terminates the process with a code other than 0. `report`
+ * prints that failure, unless the reader has closed the pipe, as `head` does.
  */
 export function checkedOutput(report: (failure: CommandError) => void): Terminal {
   const stdout = fstatSync(1).isFile() ? wholeWrites() : process.stdout;

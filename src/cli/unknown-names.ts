@@ -11,7 +11,9 @@ const OPTION_NAME = /^(?:--\p{L}[\p{L}\d_.-]{0,39}|-\p{L}|-[a-z][a-z-]{1,23})(?=
 const AFTER_DASHES =
   'write -- before a command to run, and before keys and values that begin with "-"';
 
-/** Returns the error that names an unknown command or option; null if Commander ended otherwise. */
+/**
+ * Returns the error that names an unknown command or option; null if Commander exited otherwise.
+ */
 export function unknownName(program: Command, error: CommanderError): CommandError | null {
   const path = pathOf(program);
   const command = path.at(-1)!;

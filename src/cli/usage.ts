@@ -70,7 +70,7 @@ export function refuseAssignments(command: Command, argv: readonly string[]): vo
 
 /**
  * Returns an error if `--help` or `--version` may be meant as a key or a value. Exit code 0 would
- * then report a command as done that did not run. `ending`: how Commander has ended successfully.
+ * then report a command as done that did not run. `ending`: how Commander has exited successfully.
  */
 export function misplacedFlag(
   program: Command,

@@ -98,7 +98,7 @@ export function movedFields(done: FinishedMove): Record<string, unknown> {
   };
 }
 
-/** Describes a view change that has ended. */
+/** Describes a view change that has finished. */
 export function movedLine(done: FinishedMove): string {
   const { replicasMoved, replicasLeast, recordsMoved, elapsedMs } = done;
   const records = `${plural(recordsMoved, 'record')}, in ${(elapsedMs / 1000).toFixed(1)} s`;

@@ -43,7 +43,7 @@ export interface OrderedCall {
 
 /** The router, which sends the calls. */
 export interface CallSender<Call> {
-  /** Returns the call with that number, unless it has ended or is exempt from the order. */
+  /** Returns the call with that number, unless it has finished or is exempt from the order. */
   find(number: number): Call | undefined;
   /** True if the server that has the write `before` can execute the call behind it. */
   mayFollow(call: Call, before: Call): boolean;
@@ -55,7 +55,7 @@ const State = {
   /** Not sent, or not to be sent again, before the earlier places allow it. */
   Waiting: 0,
   Begun: 1,
-  /** Ended, but later places still wait for the earlier ones through this one. */
+  /** Finished, but later places still wait for the earlier ones through this one. */
   Ended: 2,
   Cleared: 3,
 } as const;
@@ -80,8 +80,8 @@ export class CallPlace {
    */
   isUrgent = false;
   /**
-   * True if the cluster has not answered this call or an earlier one in time. Then its end is no
-   * progress for later calls, so that in an outage they fail together.
+   * True if the cluster has not answered this call or an earlier one in time. Then its completion
+   * is no progress for later calls, so that in an outage they fail together.
    */
   hasStalled = false;
   /** Causal keys: the clock and the context of the last earlier write that succeeded. */
@@ -109,8 +109,8 @@ export class CallPlace {
  * conflict with reads.
  *
  * A call that waits only for writes under way is pipelined: it is sent at once, and names them. The
- * server refuses it unless it has logged those. It then waits here until they have ended. A write
- * is never pipelined behind a read, because a retry of the read would see it.
+ * server refuses it unless it has logged those. It then waits here until they have finished. A
+ * write is never pipelined behind a read, because a retry of the read would see it.
  *
  * After a failure a pipeline begins again with one call and doubles, like the slow start of TCP.
  * Otherwise each failure would send all waiting calls again, which takes quadratic time.
@@ -153,8 +153,8 @@ export class CallOrder<Call extends OrderedCall> {
 
   /**
    * Takes a place for a task that consists of several calls, which must be exempt from the order.
-   * Calls `onTurn` when the earlier calls have ended, perhaps at once. Later calls wait until the
-   * task is passed to `end`.
+   * Calls `onTurn` when the earlier calls have finished, perhaps at once. Later calls wait until
+   * the task is passed to `end`.
    */
   hold(scope: KeyScope, onTurn: () => void): CallPlace {
     this.listReads(this.lastCall);
@@ -192,14 +192,14 @@ export class CallOrder<Call extends OrderedCall> {
     for (const follower of followers ?? NONE) this.advance(follower);
   }
 
-  /** Turns the place of a call that has ended into that of a task, which repeats the call. */
+  /** Turns the place of a call that has finished into that of a task, which repeats the call. */
   keep(place: CallPlace): void {
     place.call = null;
     place.state = State.Begun;
     place.hasStalled = false;
   }
 
-  /** Call when a call or a task has ended, also if it never began. */
+  /** Call when a call or a task has finished, also if it never began. */
   end(place: CallPlace, result: Result | null = null): void {
     if (place.state >= State.Ended) return;
     const { call } = place;

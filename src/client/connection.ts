@@ -20,22 +20,22 @@ import type { ViewSource } from './view-source.js';
 
 const CALLS = tracingChannel<unknown, TracedCall>('kvs:call');
 
-/** What all handles of a client share: the calls under way, and their end. */
+/** What all handles of a client share: the calls under way, and their shutdown. */
 export class Connection {
   readonly events: ConnectionEvents;
   readonly clientId: ClientId;
   /** Null if calls do not wait for earlier ones on their keys (D8). */
   readonly order: Router['order'] | null;
-  /** Called when `close` begins. Each ends a watch or a wait. */
+  /** Called when `close` begins. Each cancels a watch or a wait. */
   readonly onClosing = new Set<() => void>();
-  /** Called when the calls under way have ended. Each releases a lock, and does not reject. */
+  /** Called when the calls under way have finished. Each releases a lock, and does not reject. */
   readonly onIdle = new Set<() => Promise<void>>();
   /** Called when the connection has closed. */
   readonly onClosed = new Set<() => void>();
   private isClosing = false;
   private isEnded = false;
   private isUnref = false;
-  /** Why the store has ended for good: see `fail`. */
+  /** Why the store has failed permanently: see `fail`. */
   private failure: KvsError | null = null;
   /** Number of calls and requests that `close` waits for. */
   private pending = 0;
@@ -155,7 +155,7 @@ export class Connection {
     clock.clear(timer);
   }
 
-  /** Ends the connection to an embedded store that has failed. All calls report that failure. */
+  /** Closes the connection to an embedded store that has failed. All calls report that failure. */
   fail(failure: KvsError): void {
     this.failure = failure;
     this.isClosing = true;

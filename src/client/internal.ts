@@ -134,7 +134,7 @@ export interface Internals {
   restore(part: RestorePart): Promise<boolean>;
   /** Sets a key, with options that the public interface lacks, such as `NO_TTL`. */
   write(key: Bytes, value: Uint8Array, options: KeyOptions): Promise<void>;
-  /** Ends the client, whose calls then fail with the code and the text of `failure`. */
+  /** Closes the client, whose calls then fail with the code and the text of `failure`. */
   fail(failure: KvsError): void;
   /** Runs `work` as a public call: see `Connection.call`. */
   call<T>(method: string, work: () => Promise<T>): Promise<T>;

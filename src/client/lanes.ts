@@ -44,14 +44,14 @@ export class Lane<Call extends LaneCall> {
   progressMs = -Infinity;
   /** Time that a call which is sent now should have left, ms. */
   neededMs = 0;
-  /** Number of calls that have not ended. */
+  /** Number of calls that have not finished. */
   calls = 0;
   /** By address: servers that answer none of the calls although some are late. See `mayHedge`. */
   readonly silences = new Map<string, { probes: number; nextMs: number; isBypassed: boolean }>();
   private used = 0;
   private limit: number;
   private widenedMs = -Infinity;
-  /** Calls that have ended stay until they are first. */
+  /** Calls that have finished stay until they are first. */
   private readonly backlog = new Heap<Call>(isOlder);
 
   constructor(private readonly window: typeof ONE_LOG) {

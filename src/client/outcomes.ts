@@ -28,7 +28,7 @@ export function afterRefusal(call: Call, refusal: Result): Result | null {
 export function withoutAnswer(call: Call, { view, replaced }: Views, reason: string): Result {
   const { lastRefusal } = call;
   const { code: last = Code.Unavailable, epoch = 0 } = lastRefusal ?? {};
-  // A server with an older view may lack the permission, which must not end a watch (W1).
+  // A server with an older view may lack the permission, which must not fail a watch (W1).
   const isDenied = last === Code.NotAllowed && !(epoch > 0 && epoch < (view?.epoch ?? 0));
   const isCause = last === Code.NotEnoughReplicas || last === Code.Overloaded || isDenied;
   const silent = replaced === undefined ? Code.Unavailable : Code.WrongCluster;

@@ -18,7 +18,7 @@ export function onAbort(signal: AbortSignal | undefined, call: () => void): () =
   let shared = waiting.get(signal);
   if (shared === undefined) {
     const calls = new Set<() => void>();
-    // The last ones first, because the end of a call would send those that wait for it.
+    // The last ones first, because aborting a call would send those that wait for it.
     const abort = (): void => [...calls].toReversed().forEach((one) => calls.has(one) && one());
     shared = { calls, abort };
     waiting.set(signal, shared);

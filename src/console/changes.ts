@@ -52,7 +52,7 @@ export async function streamChanges(
   }
 }
 
-/** Sends changes. Resolves to true when a window is full, and to false when the watch ends. */
+/** Sends changes. Resolves to true when a window is full, and to false when the watch closes. */
 async function isTooBusy(watch: Watch, send: (line: ChangeLine) => void): Promise<boolean> {
   let [beganMs, count, bytes] = [-Infinity, 0, 0];
   for await (const { changes } of watch) {

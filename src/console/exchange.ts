@@ -106,7 +106,7 @@ export async function readJson(request: IncomingMessage): Promise<unknown> {
     const text = body.toString('utf8', 0, end);
     if (isPlain(text)) return JSON.parse(text);
   } catch {
-    // The connection has ended, or the text is no JSON.
+    // The connection has closed, or the text is no JSON.
   }
   throw KvsError.ofCode(Code.Invalid, 'the request is not a valid call in JSON');
 }

@@ -145,7 +145,7 @@ export interface LoadPoint {
 }
 
 export interface LoadReport {
-  /** Oldest first. The last interval has not ended. */
+  /** Oldest first. The last interval has not finished. */
   readonly points: readonly LoadPoint[];
   /** Recent operations per second of the servers that have answered, by ordinal. */
   readonly servers: Readonly<Record<number, number>>;

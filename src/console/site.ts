@@ -130,7 +130,7 @@ export class ConsoleSite implements Site {
     const { sender, token } = this.senderOf(request);
     const owner = ownerOf(sender);
     const giveBack = takeShare(name === 'changes' ? this.streams : this.calls, owner);
-    // The response of a pipelined request gets no event if its connection ends before its turn.
+    // The response of a pipelined request gets no event if its connection closes before its turn.
     const gone = new AbortController();
     const end = (): void => gone.abort();
     const { socket } = request;

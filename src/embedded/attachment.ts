@@ -25,7 +25,7 @@ import { STORE_PROGRAM } from './programs.js';
 import { storeVariables } from './surroundings.js';
 
 export const USUAL_MEMORY_BYTES = 2 ** 27;
-/** Time for which the holder of the lock may be unreachable, because it starts or ends, ms. */
+/** Time for which the holder of the lock may be unreachable, because it starts or exits, ms. */
 const IN_USE_MS = 5000;
 /** Pause before the next attempt, as a share of the time that was spent. */
 const PAUSE_SHARE = 1 / 4;
@@ -48,13 +48,13 @@ const IF_SLOW =
 const starting = new Map<string, Promise<unknown>>();
 /**
  * The time until which an owner of this thread compiles the storage engine, or has done so. It does
- * not count for timeouts, because each attempt would otherwise end the compilation.
+ * not count for timeouts, because each attempt would otherwise abort the compilation.
  */
 let compilesUntilMs = -Infinity;
 
 /** One connection to an owner. It does not keep the process alive. */
 class OwnerLink {
-  /** Resolves to the owner when it serves, or to null if the link ends before. */
+  /** Resolves to the owner when it serves, or to null if the link closes before. */
   readonly serving = deferred<Owner | null>();
   /** Resolves to the failure that the owner has reported, if any. */
   readonly ended = deferred<KvsError | null>();
@@ -90,7 +90,7 @@ class OwnerLink {
     this.ended.resolve(this.failure);
   }
 
-  /** Ends the link with an error unless `isDone` after `ms`. */
+  /** Closes the link with an error unless `isDone` after `ms`. */
   expect(ms: number, isDone: () => boolean, what: string): void {
     after(ms, this.ended.promise, () => {
       if (isDone()) return;
@@ -171,7 +171,7 @@ export class Attachment {
     return (this.releasing = keepingAlive(release()));
   }
 
-  /** Ends the search for an owner after `ms`, and throws what it has waited for. */
+  /** Aborts the search for an owner after `ms`, and throws what it has waited for. */
   private within(ms: number, search: Promise<void>): Promise<void> {
     return new Promise((resolve, reject) => {
       const done = search.then(resolve, reject);
@@ -246,7 +246,7 @@ export class Attachment {
   }
 
   /**
-   * Resolves to true if the owner serves, and to false if it has ended without a failure.
+   * Resolves to true if the owner serves, and to false if it has exited without a failure.
    * `reached`: the folder of the link's socket.
    */
   private async use(link: OwnerLink | null, reached = ''): Promise<boolean> {
@@ -359,7 +359,7 @@ function after(ms: number, done: Promise<unknown>, late: () => void): void {
 function spawnStore(order: StoreOrder): ChildProcessWithoutNullStreams {
   assertInstalled(STORE_PROGRAM);
   if (process.env[ORDER_VARIABLE] !== undefined) {
-    // This application was started in place of the store, and would start itself without end.
+    // This application was started in place of the store, and would start itself forever.
     throw failed(`${process.execPath} cannot run the store`, 'run the application with `node`');
   }
   const env = { ...storeVariables(), [ORDER_VARIABLE]: JSON.stringify(order) };

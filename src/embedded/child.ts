@@ -18,7 +18,7 @@ export abstract class Child {
     return this.child?.pid ?? 0;
   }
 
-  /** Null while it runs, and after a signal has ended it. */
+  /** Null while it runs, and after a signal has killed it. */
   get exitCode(): number | null {
     return this.child?.exitCode ?? null;
   }

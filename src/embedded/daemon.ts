@@ -27,7 +27,7 @@ export class Daemon extends Child {
   ports: Ports | null = null;
   /** Like `ports`, but kept while the daemon restarts. */
   lastPorts: Ports | null = null;
-  /** Called when a process has started or ended. */
+  /** Called when a process has started or exited. */
   onChange: () => void = () => undefined;
   /** If set, the process gets these variables instead of ours, and its own working directory. */
   isolatedWith: NodeJS.ProcessEnv | null = null;

@@ -3,7 +3,7 @@ import type { CausalNamespace, KvsClient, KvsError, OrderedNamespace } from '../
 /** Number of causal keys that are deleted at once. */
 const DELETES = 500;
 
-/** Deletes the keys of all namespaces, and revokes all leases, which ends their locks. */
+/** Deletes the keys of all namespaces, and revokes all leases, which releases their locks. */
 export async function emptyAll(kvs: KvsClient): Promise<void> {
   const emptied = (await kvs.admin.namespaces.list()).map(async ({ name, kind }) => {
     if (kind === 'causal') return deleteEach(kvs.namespace(name, { kind }));

@@ -1,14 +1,14 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 
-/** Reads lists of process ids until its input ends, and acts on the last one. */
+/** Reads lists of process ids until its input closes, and acts on the last one. */
 const SCRIPT = `trap '' HUP INT QUIT TERM
 while read line; do pids=$line; done
 [ -z "$pids" ] || { kill -s KILL $pids; sleep 0.2; }
 rm -rf -- "$1" || { sleep 2; rm -rf -- "$1"; }`;
 
 /**
- * A shell that kills processes and removes their directory when this process ends, even by SIGKILL.
- * The processes cannot do that themselves, because they may be paused.
+ * A shell that kills processes and removes their directory when this process exits, even by
+ * SIGKILL. The processes cannot do that themselves, because they may be paused.
  */
 export class Janitor {
   private readonly shell: ChildProcess;
@@ -32,7 +32,7 @@ export class Janitor {
     this.shell.stdin?.write(`${pids.join(' ')}\n`);
   }
 
-  /** Ends the shell without any cleanup. */
+  /** Stops the shell without any cleanup. */
   async close(): Promise<void> {
     this.shell.kill('SIGKILL');
     await this.ended;

@@ -66,9 +66,9 @@ export function socketsPrefix(dataDir: string): string {
 }
 
 /**
- * Returns the last owner of the directory, which may have ended. Returns null if there was none, or
- * if the file was copied from another directory. Without `hasSockets`, its temporary directory is
- * missing here, or may belong to any user. Never throws.
+ * Returns the last owner of the directory, which may have exited. Returns null if there was none,
+ * or if the file was copied from another directory. Without `hasSockets`, its temporary directory
+ * is missing here, or may belong to any user. Never throws.
  */
 export function readOwner(dataDir: string): (Owner & { readonly hasSockets: boolean }) | null {
   try {
@@ -95,7 +95,8 @@ function isPrivate(folder: string, ownerUid: number): boolean {
 
 /**
  * Makes the owner listen in `Owner.innerSockets`, too. The request is the time 0 of its file, so it
- * needs no free space, ends with this owner, and leaves no file of root in another user's store.
+ * needs no free space, disappears with this owner, and leaves no file of root in another user's
+ * store.
  */
 export function requestInnerSockets(dataDir: string): void {
   try {

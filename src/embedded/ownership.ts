@@ -49,7 +49,7 @@ export const FIRST_STEP = 'still waits for the file system';
  * application may run in this process.
  */
 export class Ownership {
-  /** Called when the last user has closed the store, or has ended without that. */
+  /** Called when the last user has closed the store, or has exited without that. */
   onUnused: ((hasClosed: boolean) => void) | null = null;
   private lock: DirectoryLock | null = null;
   private fence: OwnerFence | null = null;
@@ -181,7 +181,7 @@ export class Ownership {
     this.report({ type: 'serving', owner: this.owner! });
   }
 
-  /** Counts a user until it sends a byte, or its connection ends. */
+  /** Counts a user until it sends a byte, or its connection closes. */
   add(input: Readable, output: Writable): void {
     const { users } = this;
     const remove = (hasClosed: boolean): void => {

@@ -45,7 +45,7 @@ export class ProcessCluster {
     return this.leaders.map(({ lastPorts }) => lastPorts?.listen).join(',');
   }
 
-  /** Starts a view leader that has ended again, at its former address. */
+  /** Starts a view leader that has exited again, at its former address. */
   async restartLeader(leader: Daemon): Promise<void> {
     leader.spawn(['--listen', leader.lastPorts!.listen]);
     await leader.ready();

@@ -1,12 +1,12 @@
 import type { Ordinal } from '../core/common/ids.js';
 import type { Validity } from '../transport/security/certificate-files.js';
 
-/** `status` warns about certificates that end within this time. */
+/** `status` warns about certificates that expire within this time. */
 const WARNING_MS = 30 * 86_400_000;
 
 /**
- * Returns warnings about certificates that end soon. `own`: those of the view leader; `servers`:
- * when the certificate of each server ends, ms since 1970, as `now`.
+ * Returns warnings about certificates that expire soon. `own`: those of the view leader; `servers`:
+ * when the certificate of each server expires, ms since 1970, as `now`.
  */
 export function certificateWarnings(
   own: readonly Validity[],

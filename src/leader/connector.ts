@@ -23,12 +23,12 @@ const MOST_ATTEMPTS = 32;
 type OnResult = (server: Ordinal, address: string, why: string, failure: ConnectFailure) => void;
 
 /**
- * Connects to servers as their peers do, to check if they are reachable. Opens a stream and ends it
- * at once. The server must confirm its identity, because another one may listen at the address.
+ * Connects to servers as their peers do, to check if they are reachable. Opens a stream and closes
+ * it at once. The server must confirm its identity, because another one may listen at the address.
  */
 export class Connector {
   private readonly calls = new Map<Ordinal, ClientCall>();
-  /** When the certificate of each server ends, ms since 1970. */
+  /** When the certificate of each server expires, ms since 1970. */
   readonly certificateEnds = new Map<Ordinal, number>();
 
   constructor(

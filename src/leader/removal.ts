@@ -17,8 +17,8 @@ interface RemovalCall {
 }
 
 /**
- * Removes a server. Waits while a refusal may end by itself: just after a death the view leader or
- * a peer still counts the server as alive, and reports of the other servers may be missing.
+ * Removes a server. Waits while a refusal may clear by itself: just after a death the view leader
+ * or a peer still counts the server as alive, and reports of the other servers may be missing.
  */
 export async function removeWhenKnown(
   driver: Pick<LeaderDriver, 'remove' | 'silentMs' | 'newestUsers'>,
@@ -32,7 +32,7 @@ export async function removeWhenKnown(
     const removal = await driver.remove(id, acceptDataLoss, dryRun);
     if (removal.ok) return removal;
     const waitedMs = performance.now() - beganMs;
-    // The first heartbeats may have been on their way when the process ended.
+    // The first heartbeats may have been on their way when the process exited.
     const isRunning = driver.silentMs(id) < waitedMs - 2 * AGAIN_MS;
     const { code } = removal;
     const mayPass = code === 'NOT_YET_KNOWN' || (code === 'SERVER_IS_UP' && !isRunning);

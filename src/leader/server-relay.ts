@@ -30,7 +30,7 @@ export const RELAYED_STREAMS: Resource = {
 const PATIENCE = { connectMs: 700, pingMs: 500, answerMs: 1000 } as const;
 /** Most servers that are tried for one stream. */
 const TRIES = 3;
-/** No operation is open on a stream without frames for this time, so it ends, ms. */
+/** No operation is open on a stream without frames for this time, so it closes, ms. */
 const IDLE_MS = LIMITS.timeoutMs + 5000;
 
 /**

@@ -144,7 +144,7 @@ export function leaderService(
         if (unsubscribe !== null && call instanceof StreamCall) scheduler.run(call.memory, send);
         else send();
       });
-      // Sending the first view can end the call.
+      // Sending the first view can close the call.
       if (!isOpen) unsubscribe();
     },
     removeServer: whenReady(remove),
@@ -265,7 +265,7 @@ export function leaderService(
   };
 }
 
-/** Ends a stream when this process is no longer the active view leader. */
+/** Closes a stream when this process is no longer the active view leader. */
 function endWithTenure(call: EventEmitter, driver: LeaderDriver): void {
   const forget = driver.onEnd(() => call.emit('error', standbyError('')));
   for (const event of ['cancelled', 'close', 'error', 'end']) call.on(event, forget);

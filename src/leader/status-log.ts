@@ -8,7 +8,9 @@ const OUTAGE_MS = 3000;
 /** A warning of `status` is logged when it has outlasted a start or a restart, ms. */
 const WARNING_MS = 30_000;
 
-/** Logs what `status` reports as wrong while this view leader is active, and when that ends. */
+/**
+ * Logs what `status` reports as wrong while this view leader is active, and when that is resolved.
+ */
 export class StatusLog {
   private readonly ticker = setInterval(() => this.look(), LOOK_MS).unref();
   private tenure: { driver: LeaderDriver; problems: ProblemList; hasServed: boolean } | null = null;
@@ -25,7 +27,7 @@ export class StatusLog {
   private look(): void {
     const driver = this.driver();
     if (driver === null || !this.log.isLevelEnabled('error')) return;
-    // A view leader that lost its role does not learn how the problems of its tenure ended.
+    // A view leader that lost its role does not learn how the problems of its tenure were resolved.
     if (this.tenure?.driver !== driver) {
       this.tenure = { driver, problems: new ProblemList(this.log), hasServed: false };
     }

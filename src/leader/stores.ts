@@ -66,7 +66,7 @@ async function open(place: string, options: ViewStoreOptions): Promise<ViewStore
   return LocalViewStore.open(join(place, VIEW), resolve(place), options.warn);
 }
 
-/** An open store ends the start. If it answers only later, it is refused call by call. */
+/** An open store makes the start fail. If it answers only later, it is refused call by call. */
 async function openShared(url: string, options: ViewStoreOptions): Promise<ViewStore> {
   const store = await openViewStore(url, options);
   if (!needsAuthentication(options)) return store;

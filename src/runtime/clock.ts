@@ -132,7 +132,7 @@ export function keepAlive(): Timer {
   return clock.setInterval(() => undefined, LONGEST_MS);
 }
 
-/** Keeps the process alive until `work` has ended. Outgoing sockets do not do that. */
+/** Keeps the process alive until `work` has finished. Outgoing sockets do not do that. */
 export function keepingAlive<T>(work: Promise<T>): Promise<T> {
   const timer = keepAlive();
   return work.finally(() => clock.clear(timer));

@@ -30,7 +30,9 @@ export const RELAYED: Resource = {
   bound: 512,
   share: 1 / 2,
 };
-/** A forwarded call ends this long before its deadline, so that the caller learns the outcome. */
+/**
+ * A forwarded call times out this long before its deadline, so that the caller learns the outcome.
+ */
 const ANSWER_MS = 100;
 
 /**

@@ -12,7 +12,7 @@ import { type GetViewResponse, LeaderServiceService } from '../wire/gen/kvs/v1/l
 type Identity = Pick<DirectoryIdentity, 'clusterId' | 'ordinal'>;
 
 const CALL_MS = 3000;
-/** A server that has just ended is not down yet. A start waits for that with these pauses. */
+/** A server that has just exited is not down yet. A start waits for that with these pauses. */
 const UNTIL_DOWN = { pauses: 20, ms: 250 } as const;
 
 /**

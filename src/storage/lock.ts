@@ -5,14 +5,14 @@ import { lowerCompactionPriority } from './compaction-thread.js';
 import { ClassicLevel } from './leveldb.js';
 import { isDamage, StorageError, systemCode, toError } from './storage-error.js';
 
-/** Held until it is closed, or until the process ends in any way. */
+/** Held until it is closed, or until the process exits in any way. */
 export interface DirectoryLock {
   close(): Promise<void>;
 }
 
 /**
  * Takes a lock that one process has at a time. Node.js has no file locks, but LevelDB has, so an
- * empty database in `directory` serves as one. The system releases it when the process ends, so a
+ * empty database in `directory` serves as one. The system releases it when the process exits, so a
  * stale lock never blocks anything. `what`: the path that it protects. Throws StorageError IN_USE.
  * `ownsProcess`: see `StorageSettings`.
  */

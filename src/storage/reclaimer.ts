@@ -72,7 +72,7 @@ export class Reclaimer {
     void this.look();
   }
 
-  /** Resolves when the present step of a compaction has ended. */
+  /** Resolves when the present step of a compaction has finished. */
   async stop(): Promise<void> {
     if (this.timer !== null) clearInterval(this.timer);
     this.timer = null;
@@ -167,7 +167,7 @@ export class Reclaimer {
     return this.paced(this.engine.compact(() => this.timer === null, this.attempts > 0));
   }
 
-  /** Sets the pause after a compaction, which resolves to false if it had to end early. */
+  /** Sets the pause after a compaction, which resolves to false if it had to stop early. */
   private async paced(compaction: Promise<boolean>): Promise<void> {
     const beganMs = performance.now();
     this.mostBytes = this.engine.recordBytes;

@@ -50,7 +50,7 @@ export async function shrinkReserve(path: string, bytes: number): Promise<void> 
 export class Reserve {
   private readonly file: string;
   private adjusting: Promise<void> | null = null;
-  /** The adjustment for a newer measurement. It ends the growth that an older one allowed. */
+  /** The adjustment for a newer measurement. It cancels the growth that an older one allowed. */
   private next: (() => Promise<void>) | null = null;
   private isClosed = false;
   private fileSystem: string | null = null;

@@ -71,7 +71,9 @@ export class Semaphore {
 
   constructor(private readonly most: number) {}
 
-  /** Calls `start` now or later. Returns a function that must be called once when the job ends. */
+  /**
+   * Calls `start` now or later. Returns a function that must be called once when the job finishes.
+   */
   enter(share: Share, start: () => void): () => void {
     this.waiting.add(share, start);
     this.startNext();

@@ -116,7 +116,9 @@ export class HttpListener {
     this.server.on('clientError', (error, socket) => this.onUnreadable(error, socket as Socket));
   }
 
-  /** Ends a connection that does not speak HTTP/1.1. A client of gRPC first learns where to go. */
+  /**
+   * Closes a connection that does not speak HTTP/1.1. A client of gRPC first learns where to go.
+   */
   private onUnreadable(
     { code = '', rawPacket }: NodeJS.ErrnoException & { rawPacket?: Buffer },
     socket: Socket,
@@ -171,7 +173,7 @@ export class HttpListener {
     return client;
   }
 
-  /** Keeps the place of the connection until the response ends, within the user's share. */
+  /** Keeps the place of the connection until the response finishes, within the user's share. */
   private hold(owner: string, socket: Socket, response: ServerResponse): void {
     const { holding, places } = this;
     const held = holding.get(owner) ?? 0;

@@ -98,7 +98,7 @@ export class Http1Connection implements AcceptedConnection {
     this.end();
   }
 
-  /** Ends the connection after what was written. */
+  /** Closes the connection after what was written. */
   private end(): void {
     if (this.isOver) return;
     this.isOver = true;
@@ -113,7 +113,7 @@ export class Http1Connection implements AcceptedConnection {
     setTimeout(() => this.socket.destroy(), LINGER_MS).unref();
   }
 
-  /** Runs `work`. An exception ends this connection only. */
+  /** Runs `work`. An exception closes this connection only. */
   private guard(work: () => void): void {
     if (this.isOver) return;
     try {
@@ -179,7 +179,7 @@ export class Http1Connection implements AcceptedConnection {
   private serveFirst(): void {
     const stream = this.streams[0]!;
     const { request, response } = stream;
-    // While a request waits the socket is not read, so its end would not be noticed.
+    // While a request waits the socket is not read, so its closing would not be noticed.
     this.readDueMs = this.streams.length > 1 ? performance.now() + HTTP1_TIMES.stuckMs : Infinity;
     const deliver = (chunk: Buffer, last: boolean): void =>
       this.guard(() => stream.owner?.onData(chunk, 0, chunk.length, last));

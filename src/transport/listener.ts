@@ -221,7 +221,7 @@ export class Listener implements ServiceHost {
     return formatAddress(host, (this.server.address() as AddressInfo).port);
   }
 
-  /** Lets calls in progress end for at most `deadlineMs`, then cuts them. */
+  /** Lets calls in progress finish for at most `deadlineMs`, then cancels them. */
   async stop(deadlineMs: number): Promise<void> {
     this.health.setServing(false);
     this.isStopping = true;

@@ -9,9 +9,9 @@ export interface AcceptedConnection {
   readonly memory: MemoryShare | null;
   /** True if no request is open. */
   readonly isIdle: boolean;
-  /** Accepts no more requests. The connection ends when the open ones are answered. */
+  /** Accepts no more requests. The connection closes when the open ones are answered. */
   drain(): void;
-  /** Ends what has taken too long. Called twice a second. */
+  /** Aborts what has taken too long. Called twice a second. */
   endOverdue(now: number): void;
   close(why: string): void;
 }

@@ -33,7 +33,7 @@ export class Scheduler {
   private hasAccepted = false;
   private acceptingTurns = 0;
   private bulkDueMs = 0;
-  /** The queue and the connection whose steps run, and when their time ends. */
+  /** The queue and the connection whose steps run, and when their time expires. */
   private steps = this.prompt;
   private current: Share | undefined;
   private partEndMs = 0;

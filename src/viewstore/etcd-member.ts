@@ -27,7 +27,7 @@ const REFUSALS: readonly (readonly [RegExp, StoreProblem, string])[] = [
 ];
 
 export interface EtcdMethod<Request, Response> extends Callable<Request, Response> {
-  /** For a stream of responses: the call ends with the first one for which this is true. */
+  /** For a stream of responses: the call finishes with the first one for which this is true. */
   readonly isWanted?: (response: Response) => boolean;
 }
 

@@ -369,7 +369,7 @@ export class Restore {
     const epoch = await repeated(() =>
       this.inside.restoreView({ versionFloor: 0, users: sent, replace, mayBeAhead: false }),
     );
-    // Their tokens work when the command has ended.
+    // Their tokens work when the command has finished.
     await askEachLog(this.inside, SnapshotStep.Check, epoch);
     this.users = users.length;
   }

@@ -7,7 +7,7 @@ import type { Readable, Writable } from 'node:stream';
 import { CommandError, Exit } from '../exit-code.js';
 import { draftOf, errorOfDraft, refuseExisting } from '../files/whole-files.js';
 
-/** Where a backup goes. A failure of any method ends the backup. */
+/** Where a backup goes. A failure of any method aborts the backup. */
 export interface BackupSink {
   /** For messages. */
   readonly name: string;
@@ -113,7 +113,7 @@ export async function withCopy(
   use: (copy: BackupSource) => Promise<void>,
 ): Promise<void> {
   const directory = await mkdtemp(join(tmpdir(), 'kvs-restore-'));
-  // Without a name, the file disappears with this process, however that ends.
+  // Without a name, the file disappears with this process, however that exits.
   const file = await open(join(directory, 'backup'), 'wx+', 0o600).finally(() =>
     rm(directory, { recursive: true }),
   );

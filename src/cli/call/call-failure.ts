@@ -4,7 +4,7 @@ import { type CallError, STATUS } from '../../transport/grpc/call-error.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { Exit } from '../exit-code.js';
 
-/** Exit codes of refusals that have no row in `CODES`. All others end with `Exit.Refused`. */
+/** Exit codes of refusals that have no row in `CODES`. All others exit with `Exit.Refused`. */
 const EXIT_CODES: ReadonlyMap<number, number> = new Map([
   [STATUS.INVALID_ARGUMENT, Exit.Usage],
   [STATUS.NOT_FOUND, Exit.NotFound],

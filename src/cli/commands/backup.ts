@@ -190,7 +190,7 @@ function interrupt(): void {
 async function save(session: Session, client: KvsClient, sink: BackupSink): Promise<Backup> {
   const { stderr, interrupted } = session.surroundings;
   const progress = new Progress(stderr, 'backup:');
-  // The command may not get the time to end by itself.
+  // The command may not get the time to exit by itself.
   const abort = (): void => void sink.abort();
   interrupted.addEventListener('abort', abort);
   process.once('SIGTERM', interrupt);

@@ -210,7 +210,7 @@ function withLocks(session: Session, use: (locks: Locks) => Promise<void>): Prom
   return session.withKeys(({ client, keys, isOrdered }) => use(isOrdered ? keys : client));
 }
 
-/** Wins an election, and resigns on Ctrl-C or another signal that ends the process. */
+/** Wins an election, and resigns on Ctrl-C or another signal that terminates the process. */
 async function lead(session: Session, name: string, value: string, take: Take): Promise<void> {
   await withLocks(session, (client) =>
     unlessEnded(async (ends) => {
@@ -253,7 +253,7 @@ async function runWithLock(
   const { runProgram, interrupted } = session.surroundings;
   await withLocks(session, async (client) => {
     const lock = await unlessEnded((ends) => take(client, ends));
-    // The lock is needed until the command has ended, also after Ctrl-C.
+    // The lock is needed until the command has finished, also after Ctrl-C.
     session.endsItself = true;
     try {
       const env = { KVS_LOCK_TOKEN: String(lock.token) };

@@ -37,7 +37,7 @@ async function wait(session: Session, wanted: number): Promise<void> {
     if (up < wanted) return `waiting for servers: ${up} of ${wanted} up`;
     const { viewChange: change } = answer;
     if (change !== undefined && change.phase !== 'idle') return changeLine(change);
-    // A view change ends without a slow server, and the next one makes its copies.
+    // A view change finishes without a slow server, and the next one makes its copies.
     const slow = answer.members.find((one) => memberStateOf(one) === 'slow')?.member;
     return slow === undefined ? null : `waiting for server ${slow.ordinal}, which is slow`;
   });

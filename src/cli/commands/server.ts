@@ -105,7 +105,7 @@ interface StopVerdict {
   readonly link: readonly number[] | null;
   /** Servers that fetch damaged records, and share a log with one that is to stop. */
   readonly repairing: readonly number[];
-  /** Servers that are to stop, and whose drain has not ended. */
+  /** Servers that are to stop, and whose drain has not finished. */
   readonly draining: readonly number[];
   readonly epoch: number;
 }
@@ -171,7 +171,7 @@ async function drain(session: Session, name: string, options: DrainOptions): Pro
   });
 }
 
-/** Shows progress until the drain has ended. After Ctrl-C the server continues to drain. */
+/** Shows progress until the drain has finished. After Ctrl-C the server continues to drain. */
 async function progressOf(
   session: Session,
   id: string,

@@ -73,7 +73,7 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
 /**
  * Waits until all servers but `ids` can be stopped, and for the rest of the move unless it is
  * paused or a named server does not run: the caller may start that only afterwards, and the move
- * may need it. Returns the final state; null if the move has not ended.
+ * may need it. Returns the final state; null if the move has not finished.
  */
 async function untilDone(
   session: Session,

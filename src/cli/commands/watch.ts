@@ -233,7 +233,7 @@ async function runFor(session: Session, command: string, event: WatchEvent): Pro
     KVS_WATCH_TOKEN: token,
   };
   if (interrupted.aborted) return;
-  // A signal ends the watch, but only when the command has ended.
+  // A signal stops the watch, but only when the command has finished.
   session.endsItself = true;
   const code = await unlessEnded(() =>
     runProgram(['/bin/sh', '-c', command], { input, env, interrupted }),

@@ -91,7 +91,7 @@ export class EtcdImport {
     // Without it, such a watch is told that the revision is compacted.
     const fits = versions.every(isAllowed) && loggedBytes(versions) <= LIMITS.orderedBytes / 2;
     if (versions.length > 0 && fits) yield { changes: [{ revision, versions }] };
-    // The keys of a lease that has ended since the revision are deleted after the last part.
+    // The keys of a lease that has expired since the revision are deleted after the last part.
     for await (const leases of source.leases()) {
       this.leases += leases.length;
       yield { leases };

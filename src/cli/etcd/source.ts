@@ -147,7 +147,7 @@ export class EtcdSource {
       yield alive.map(({ ID, TTL, grantedTTL }) => ({
         lease: int64Of(ID),
         ttlMs: Math.min(1000 * grantedTTL, LIMITS.leaseTtlMs),
-        // etcd rounds down, and a lease must not end early.
+        // etcd rounds down, and a lease must not expire early.
         leftMs: Math.min(1000 * (TTL + 1), LIMITS.leaseTtlMs),
         owner: '',
         endsWithKeys: false,

@@ -1,5 +1,5 @@
 // Small files, such as keys and tokens. A file under its name is always complete. The functions are
-// synchronous, so that Ctrl-C cannot end the process between two steps.
+// synchronous, so that Ctrl-C cannot terminate the process between two steps.
 import { randomBytes } from 'node:crypto';
 import {
   closeSync,

@@ -54,7 +54,9 @@ export class LineSurroundings {
   readonly interrupt = new AbortController();
   readonly surroundings: Surroundings;
   private readonly outputs: readonly LineOutput[];
-  /** A signal that was passed on to a program. It ends the shell once the lock is released. */
+  /**
+   * A signal that was passed on to a program. It terminates the shell once the lock is released.
+   */
   private ending: NodeJS.Signals | null = null;
 
   constructor(outer: Surroundings, connection: SharedConnection) {
@@ -88,7 +90,7 @@ function refuse(this: Readable): void {
   this.destroy(CommandError.usage('standard input holds the commands of the shell', hint));
 }
 
-/** Passes output on until the command of the line has ended or was interrupted. */
+/** Passes output on until the command of the line has finished or was interrupted. */
 class LineOutput extends Writable {
   readonly isTTY: boolean;
   private isFinished = false;

@@ -129,7 +129,7 @@ export class Shell {
   }
 
   private complete(line: string): Completions | Promise<Completions> {
-    // Another connection would end that of the running command.
+    // Another connection would close that of the running command.
     if (this.running !== null) return [[], line];
     return complete(
       this.program,
@@ -139,7 +139,7 @@ export class Shell {
     );
   }
 
-  /** Ctrl-C ends the running command, or clears the line. */
+  /** Ctrl-C cancels the running command, or clears the line. */
   private interrupt(lines: Interface): void {
     if (this.running !== null) {
       this.running.interrupt.abort();

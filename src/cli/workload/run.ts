@@ -15,14 +15,14 @@ export interface RunOptions {
   /** Time before counting starts. */
   readonly warmMs?: number;
   /**
-   * Open loop: operations that begin per second, whether or not earlier ones have ended. Latencies
-   * count from the scheduled start, so that delays of a slow store are included.
+   * Open loop: operations that begin per second, whether or not earlier ones have finished.
+   * Latencies count from the scheduled start, so that delays of a slow store are included.
    */
   readonly rate?: number;
   /** Waits for the schedule that are shorter than this poll, because timers are late. Default 2. */
   readonly pollMs?: number;
   readonly interrupted?: AbortSignal;
-  /** Called when counting begins and ends. */
+  /** Called when counting begins and stops. */
   readonly onEdge?: (edge: 'begin' | 'end') => void;
   /** Called for each operation that fails, also before and after the counted time. */
   readonly onFailure?: (error: unknown) => void;

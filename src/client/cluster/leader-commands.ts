@@ -18,7 +18,7 @@ import type { FirstView } from './first-view.js';
 import type { ClusterIdentity } from './identity.js';
 import type { ViewCache } from './view-cache.js';
 
-/** A command that is sent with less time left would end with an unknown outcome, ms. */
+/** A command that is sent with less time left would fail with an unknown outcome, ms. */
 const LEAST_MS = 200;
 /** Interval at which a command without an answer looks for another view leader, ms. */
 const LOOK_MS = 500;

@@ -10,7 +10,9 @@ export function anyOf(answers: readonly Promise<boolean>[]): Promise<boolean> {
   });
 }
 
-/** Resolves to true if `work` has not ended after `ms`, and to false when it ends earlier. */
+/**
+ * Resolves to true if `work` has not finished after `ms`, and to false when it finishes earlier.
+ */
 export function isLaterThan(work: Promise<unknown>, ms: number): Promise<boolean> {
   return new Promise((resolve) => {
     const timer = clock.setTimeout(() => resolve(true), ms);

@@ -109,7 +109,9 @@ export class ViewRequests {
     throw KvsError.ofCode(Code.Unavailable, `no server has sent the view: ${why}`);
   }
 
-  /** Returns null for an invalid message, which must not end the process that uses this library. */
+  /**
+   * Returns null for an invalid message, which must not crash the process that uses this library.
+   */
   read<T>(address: string, convert: () => T): T | null {
     try {
       return convert();

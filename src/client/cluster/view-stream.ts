@@ -25,7 +25,7 @@ const FULL_RETRY_MS = 60_000;
 export class ViewStream {
   private monitor: Monitor | null = null;
   private isStarted = false;
-  /** Number of streams that have ended since one brought a view. */
+  /** Number of streams that have closed since one brought a view. */
   private failures = 0;
   private hasFollowed = false;
   private stopFollowing: () => void = () => undefined;
@@ -37,7 +37,7 @@ export class ViewStream {
     private readonly requests: ViewRequests,
   ) {}
 
-  /** Has an effect once. `onEnd` is called whenever a stream has ended, or none could begin. */
+  /** Has an effect once. `onEnd` is called whenever a stream has closed, or none could begin. */
   start(onEnd: () => void): void {
     if (this.isStarted || this.contacts.leaders.length === 0) return;
     this.isStarted = true;
@@ -53,7 +53,7 @@ export class ViewStream {
     this.stopFollowing();
   }
 
-  /** Subscribes to the active view leader, and again when the stream ends, until `close`. */
+  /** Subscribes to the active view leader, and again when the stream closes, until `close`. */
   private async follow(onEnd: () => void): Promise<void> {
     for (let turn = 0; !this.cache.closed; turn += 1) {
       // Further connections would add to the load of a view leader to which all clients return.
@@ -68,7 +68,7 @@ export class ViewStream {
     }
   }
 
-  /** Takes views from one stream. Resolves to the pause before the next one when it has ended. */
+  /** Takes views from one stream. Resolves to the pause before the next one when it has closed. */
   private watchAt(address: string): Promise<number> {
     const { finder } = this.contacts;
     const { clusterId } = this.cache;

@@ -28,8 +28,8 @@ export function momentNow(): Moment {
 
 /**
  * The time for which a lease certainly exists. It is counted from the moment when the last
- * confirmed renewal was sent, so the end here is never later than at the server (L1). A wall clock
- * that is set forward ends it, too.
+ * confirmed renewal was sent, so it never expires later here than at the server (L1). A wall clock
+ * that is set forward expires it, too.
  */
 export class LeaseTime {
   /** Made on first use, because the first abort of a process delays a release by half a ms. */
@@ -37,7 +37,7 @@ export class LeaseTime {
   private isEnded = false;
   /** Reason of the signal, if the lease was given up because of an error. */
   private reason: unknown = null;
-  /** Called when the lease may have ended. */
+  /** Called when the lease may have expired. */
   onEnd: (() => void) | null = null;
   /** When the last renewal was sent, by the monotonic clock. It may be unconfirmed. */
   sentMs: number;
@@ -87,7 +87,7 @@ export class LeaseTime {
 
 /**
  * Sends a renewal to one namespace, with the identity of one connection. The answer leaves out the
- * leases that are being granted or ended, and those that the user may not use.
+ * leases that are being granted or removed, and those that the user may not use.
  */
 export type Renewer = (leases: LeaseId[]) => Promise<readonly LeaseStatus[]>;
 
@@ -100,7 +100,7 @@ export class LeaseRenewals {
   /** Has no empty set. */
   private readonly leases = new Map<Renewer, Set<LeaseTime>>();
   private timer: Timer | undefined;
-  /** When the timer ends, by the monotonic clock. */
+  /** When the timer fires, by the monotonic clock. */
   private wakesMs = Infinity;
 
   add(renewer: Renewer, lease: LeaseTime): void {
@@ -109,7 +109,7 @@ export class LeaseRenewals {
     this.wakeIn(nextMs(lease, now), now);
   }
 
-  /** Ends all leases of the renewer. */
+  /** Abandons all leases of the renewer. */
   end(renewer: Renewer): void {
     for (const lease of this.leases.get(renewer) ?? []) {
       lease.end();
@@ -210,7 +210,7 @@ function dueMs(lease: LeaseTime, { monotonicMs }: Moment): number {
   return lease.sentMs + intervalMs(lease) - monotonicMs;
 }
 
-/** Returns the time until the lease must be renewed, checked, or ended. */
+/** Returns the time until the lease must be renewed, checked, or marked as expired. */
 function nextMs(lease: LeaseTime, now: Moment): number {
   return Math.min(dueMs(lease, now), delay(lease.ttlMs / CHECKS), lease.leftMs(now));
 }
@@ -243,7 +243,7 @@ export class Lease implements PublicLease {
     return lease.#granted;
   }
 
-  /** Sets the one function that is called when the lease may have ended; null removes it. */
+  /** Sets the one function that is called when the lease may have expired; null removes it. */
   static onEnd(lease: Lease, call: (() => void) | null): void {
     lease.#time.onEnd = call;
   }
@@ -305,7 +305,7 @@ function isDeleted(error: unknown): boolean {
   return hasCode(error, 'WRONG_NAMESPACE', 'WRONG_CLUSTER');
 }
 
-/** True if no server could be told of the end of a lease, which then ends by itself. */
+/** True if no server was reachable to revoke a lease, which then expires by itself. */
 export function isOutage(error: unknown): boolean {
   return error instanceof KvsError && (error.retryable || error.code === 'CLOSED');
 }

@@ -461,7 +461,10 @@ export function rangeOfKey(key: Key): KeyRange {
   return only(key);
 }
 
-/** Returns a time to live: a lease that is not renewed, and that ends when its key is replaced. */
+/**
+ * Returns a time to live: a lease that is not renewed, and that is revoked when its key is
+ * replaced.
+ */
 function expiry(ttlMs: number): LeaseGrant {
   return { lease: newLeaseId(), ttlMs };
 }

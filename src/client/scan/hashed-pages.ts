@@ -118,7 +118,10 @@ export class HashedPages implements Pages {
     return this.reads.namespace === 0 && range.end >= RESERVED ? '' : range.end;
   }
 
-  /** Reads until the stream has a record or ends. Returns false if its bucket has another log. */
+  /**
+   * Reads until the stream has a record or is exhausted. Returns false if its bucket has another
+   * log.
+   */
   private async fill(stream: Stream): Promise<boolean> {
     const { reads } = this;
     const { range, left, isReverse, keysOnly } = this.position;

@@ -54,7 +54,7 @@ export async function clearHashed(
     starts.clear();
   };
   for (let logs = reads.logs(range); logs.size > 0;) {
-    // The steps that are under way end first, so that `onDeleted` has all of them.
+    // The steps that are under way finish first, so that `onDeleted` has all of them.
     await Promise.all(Array.from(logs.values(), (bucket) => clear(bucket).catch(stop)));
     const view = reads.view();
     logs = new Map(Array.from(starts.keys(), (bucket) => [logOf(bucket, view), bucket]));

@@ -11,14 +11,14 @@ import { Timeout } from '../timeout.js';
 import type { Fenced, Store } from './store.js';
 
 const PAUSE_MS = { least: 3, most: 140 } as const;
-/** A request that is sent with less time left would end with an unknown outcome, ms. */
+/** A request that is sent with less time left would fail with an unknown outcome, ms. */
 const LEAST_LEFT_MS = 50;
 /**
  * Attempts of an update before it queues at the primary. An update that declines to write delays
  * the queue, and the second attempt is the one that finds that another client has done the work.
  */
 const UNQUEUED_ATTEMPTS = 2;
-/** With less time left, a queued get could end as `UNAVAILABLE` before its conflict arrives. */
+/** With less time left, a queued get could fail as `UNAVAILABLE` before its conflict arrives. */
 const LEAST_QUEUED_MS = 500;
 
 export function hasCode(error: unknown, ...codes: readonly ErrorCode[]): error is KvsError {
@@ -39,7 +39,7 @@ export async function backOff(
 
 /**
  * Writes a key unless it has changed since it was read; null deletes it. Without `ttlMs` an
- * existing key keeps its end.
+ * existing key keeps its expiry time.
  */
 type WriteBack = (value: Uint8Array | null, ttlMs: number | undefined) => Promise<Version>;
 
@@ -67,7 +67,7 @@ export async function readAndWrite<T>(
       try {
         return await store.write(key, value, { ...fields, ifVersion }, ({ version }) => version);
       } catch (error) {
-        // The end of a lease deletes the key.
+        // An expiring lease deletes the key.
         isDisturbed = hasCode(error, 'CONDITION_NOT_MET', 'LEASE_ENDED');
         throw error;
       }

@@ -58,7 +58,7 @@ export interface Store {
   scan(range: KeyRange, options: ScanOptions & AtRevision, onLost?: (key: Key) => void): Pages;
   /**
    * The first element has no changes, and marks the beginning. Up to then a request that times out
-   * ends the watch; later ones are repeated. Throws when the signal is aborted.
+   * fails the watch; later ones are repeated. Throws when the signal is aborted.
    */
   watch(range: KeyRange, options: FollowOptions): AsyncGenerator<ChangeBatch, void>;
 }

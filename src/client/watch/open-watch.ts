@@ -13,7 +13,7 @@ export class OpenWatch<Raw, T> implements AsyncIterableIterator<T> {
   readonly #stopListening: () => void;
   readonly #onEnd = (): void => void this.close();
 
-  /** `open`: its generator must end or throw when its signal is aborted. */
+  /** `open`: its generator must return or throw when its signal is aborted. */
   constructor(
     connection: Connection,
     signal: AbortSignal | undefined,
@@ -30,7 +30,7 @@ export class OpenWatch<Raw, T> implements AsyncIterableIterator<T> {
     connection.onClosing.add(this.#onEnd);
   }
 
-  /** Takes the first element. Unlike `next`, it throws if the watch is ended before that. */
+  /** Takes the first element. Unlike `next`, it throws if the watch is closed before that. */
   async begin(): Promise<void> {
     if ((await this.next()).done !== true) return;
     assertNotAborted(this.#signal);

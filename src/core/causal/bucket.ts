@@ -177,7 +177,7 @@ export class CausalBucket {
 
   /** True when the key still holds that write. */
   holds({ key, writer, number }: Gone, store: StateStore): boolean {
-    // A replay must not end at a record that is damaged.
+    // A replay must not stop at a record that is damaged.
     const held = this.held(key, store);
     return held?.writer === writer && held.number === number;
   }

@@ -533,7 +533,7 @@ export class CausalServer {
     for (const part of [antiEntropy, probes, proofs, gossip, reads, starts]) part.forgetServers();
   }
 
-  /** Ends the wait for servers that were given up or emptied. */
+  /** Stops waiting for servers that were given up or emptied. */
   private pruneFormer(): void {
     const { host } = this;
     for (const bucket of this.buckets.values()) {

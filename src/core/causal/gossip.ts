@@ -258,7 +258,7 @@ export class CausalGossip {
     if (bucket === undefined || row === undefined || !holdersOf(row).has(from)) return;
     const peer = this.peer(id, from);
     const link = this.link(from);
-    // An acknowledgement of fewer writes also ends the batch.
+    // An acknowledgement of fewer writes also completes the batch.
     link.batch.delete(id);
     if (epoch < peer.sinceEpoch) return;
     peer.known = known;

@@ -42,7 +42,7 @@ export class PeerStarts {
     dropForgotten(this.host.view, this.peers);
   }
 
-  /** False for a late message of a process that has ended. */
+  /** False for a late message of a process that has exited. */
   accepts(from: Ordinal, { sender }: Starts): boolean {
     const { now } = this.host;
     const peer = this.peers.get(from);

@@ -113,7 +113,7 @@ interface Callbacks {
    * this one knew. `isBlank`: its vector was empty.
    */
   onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void;
-  /** Call when a comparison has ended in which values were left out here. */
+  /** Call when a comparison has finished in which values were left out here. */
   onPartial(bucket: CausalBucket, from: Ordinal, isWhole: boolean): void;
 }
 
@@ -435,7 +435,9 @@ export class RecordComparison {
     return bucket.isDamaged && bucket.get(record.key, this.host.store) === null;
   }
 
-  /** Returns the records to merge, and the losses that they end. `known`: the sender's vector. */
+  /**
+   * Returns the records to merge, and the losses that they repair. `known`: the sender's vector.
+   */
   private changeBy(
     { records: sent }: CausalRecords,
     known: Vector,

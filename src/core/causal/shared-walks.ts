@@ -31,7 +31,7 @@ interface Pass {
 /**
  * Reads for many buckets in one pass. The store has one key order for all buckets, so a walk of one
  * bucket costs nearly as much as walks of all. One pass runs at a time, and takes the walks that
- * wait. They all end with the pass, so that their next steps can share a pass again.
+ * wait. They all finish with the pass, so that their next steps can share a pass again.
  */
 export class SharedWalks {
   private waiting: Walk[] = [];
@@ -122,7 +122,7 @@ export class SharedWalks {
 
 /**
  * `CausalRepair` has replaced the damaged record, so the walks of its bucket continue, and find the
- * others: a lost file damages thousands. They end if the record could not be replaced.
+ * others: a lost file damages thousands. They stop if the record could not be replaced.
  */
 function noteDamage(pass: Pass, { bucket, key }: DamagedBucket): void {
   const isDamaged = (walk: Walk): boolean => causalStore(walk.bucket) === bucket;

@@ -75,7 +75,7 @@ interface Callbacks {
   knownByOthers(bucket: BucketId): Vector;
   /** See `Confirmation.isConfirmed`. */
   isConfirmed(bucket: CausalBucket): boolean;
-  /** A damaged record has not been fetched, perhaps because the process ended. */
+  /** A damaged record has not been fetched, perhaps because the process exited. */
   onLost(bucket: BucketId, key: Key): void;
 }
 

@@ -1,8 +1,8 @@
 /**
- * Assertions state the invariants of docs/internals/. A failed one is a bug, and ends
- * the process. So the condition must hold whatever arrives from clients, peers, the view store or
- * the disk: such input is refused, never asserted. On a hot path, a condition takes constant time
- * and allocates nothing.
+ * Assertions state the invariants of docs/internals/. A failed one is a bug, and crashes the
+ * process. So the condition must hold whatever arrives from clients, peers, the view store or the
+ * disk: such input is refused, never asserted. On a hot path, a condition takes constant time and
+ * allocates nothing.
  */
 
 /** Receives the invariant that does not hold. If it returns, `assert` returns, too. */

@@ -42,7 +42,7 @@ export interface ConditionalWrite {
   readonly ifVersion: Version;
   /**
    * Time to live, ms; absent: the default of the namespace, or none with `KeepsValue`. `KEPT_TTL`:
-   * the value ends when the one that it replaces would.
+   * the value expires when the one that it replaces would.
    */
   readonly ttlMs?: number;
 }
@@ -467,7 +467,7 @@ export function afterUncertainty(operation: Operation, result: Result): Result {
   if (!isWrite(operation) || !CODES[result.code].noEffect) return result;
   if (isRecordedAbort(operation, result)) return result;
   const { code, epoch, bucket, server } = result;
-  // A lease ends with its namespace, whatever the earlier attempt did.
+  // A lease is deleted with its namespace, whatever the earlier attempt did.
   const isGone = code === Code.WrongNamespace || code === Code.WrongCluster;
   if (isGone && operation.ordered?.type === 'revoke') return result;
   const detail = `an earlier attempt may have taken effect; last error: ${result.detail}`;

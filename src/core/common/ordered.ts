@@ -76,7 +76,7 @@ export interface Comparison {
   readonly value: Uint8Array;
 }
 
-/** A lease that a step grants also ends when its last key leaves it. */
+/** A lease that a step grants also is revoked when its last key leaves it. */
 export interface LeaseGrant {
   readonly lease: LeaseId;
   readonly ttlMs: number;
@@ -217,7 +217,10 @@ export type OrderedRequest =
       readonly type: 'transact';
       /** If this lock is lost, the transaction is refused and neither branch runs. */
       readonly under?: HeldLock;
-      /** Results that exceed the answer end early: see `restAt`. Otherwise they are refused. */
+      /**
+       * Results that exceed the answer are truncated early: see `restAt`. Otherwise they are
+       * refused.
+       */
       readonly isPaged?: boolean;
       /** Puts and deletes return previous versions without values. */
       readonly isBare?: boolean;
@@ -238,11 +241,14 @@ export type OrderedRequest =
       /** The answer may leave out keys outside these ranges, which are disjoint and in order. */
       readonly within?: readonly KeyRange[];
     }
-  /** Creates a lease; keys that have it are deleted when it ends. Refusal: `LeaseExists`. */
+  /**
+   * Creates a lease; keys that have it are deleted when it expires or is revoked. Refusal:
+   * `LeaseExists`.
+   */
   | { readonly type: 'grant'; readonly lease: LeaseId; readonly ttlMs: number }
   /** Begins the times to live of leases again. */
   | { readonly type: 'renew'; readonly leases: readonly LeaseId[] }
-  /** Ends a lease now. Refusal: `LeaseEnded`. */
+  /** Revokes a lease now. Refusal: `LeaseEnded`. */
   | { readonly type: 'revoke'; readonly lease: LeaseId }
   /** Lists the leases after this one, in the order of their ids as unsigned numbers. */
   | { readonly type: 'leases'; readonly after: LeaseId }
@@ -265,7 +271,7 @@ export interface RestoredLease extends LeaseGrant {
   readonly owner: string;
   /** True if a step has granted it. */
   readonly endsWithKeys: boolean;
-  /** Time until it ends unless it is renewed, ms. Default: `ttlMs`. */
+  /** Time until it expires unless it is renewed, ms. Default: `ttlMs`. */
   readonly leftMs?: number | undefined;
 }
 
@@ -368,7 +374,7 @@ export interface Change {
 
 export interface LeaseStatus {
   readonly lease: LeaseId;
-  /** Time to live, ms; 0: the lease has ended. */
+  /** Time to live, ms; 0: the lease has expired or was revoked. */
   readonly ttlMs: number;
   /** Only for `leases`, `timeToLive` and an add: the time left, by the clock of the primary. */
   readonly remainingMs?: number;
@@ -385,7 +391,7 @@ export interface OrderedAnswer {
   readonly succeeded: boolean;
   readonly results: readonly StepResult[];
   readonly changes: readonly Change[];
-  /** Leases whose state is known: those that are being granted or ended are left out. */
+  /** Leases whose state is known: those that are being granted or removed are left out. */
   readonly leases: readonly LeaseStatus[];
   /** The buckets of hashed keys that the answer to a `follow` covers, as `BucketSpans`. */
   readonly buckets: readonly number[];

@@ -3,8 +3,8 @@ const ROUNDS = 9;
 const MOST_MS = 24 * 3_600_000;
 
 /**
- * Lets a scrub rest after a whole round in which the data was not used. Any use ends the rest. So
- * two checks of unused data are at most ten rounds apart, and all data is checked within one round
+ * Lets a scrub rest after a whole round in which the data was not used. Any use wakes it. So two
+ * checks of unused data are at most ten rounds apart, and all data is checked within one round
  * after a use.
  */
 export class ScrubRest {

@@ -13,7 +13,7 @@ export const SnapshotStep = {
 export type SnapshotStep = (typeof SnapshotStep)[keyof typeof SnapshotStep];
 
 /**
- * Range of the time after which a pause of commits ends by itself, ms. A fast network gets the
+ * Range of the time after which a pause of commits expires by itself, ms. A fast network gets the
  * least: a transaction may meet a pause twice, at a participant and at its coordinator, and clients
  * are to wait at most 200 ms (B1).
  */

@@ -28,7 +28,7 @@ export class Turns<T> {
     return true;
   }
 
-  /** Returns the oldest entry of the next user that `mayGo`, and ends that user's turn. */
+  /** Returns the oldest entry of the next user that `mayGo`, and finishes that user's turn. */
   next(mayGo: (user: string) => boolean = always): T | undefined {
     for (const [user, own] of this.byUser) {
       if (!mayGo(user)) continue;

@@ -44,7 +44,7 @@ export interface ElectionOutbox extends StoreCalls, LeaderOutbox {
   probe(probe: Probe): void;
   /** Creates the machine of a new tenure. `isTakeover`: a view leader was active just before. */
   begin(view: View | null, isTakeover: boolean): ViewLeader;
-  /** The tenure is over. Streams must end, so that servers and clients find the active one. */
+  /** The tenure is over. Streams must close, so that servers and clients find the active one. */
   end(): void;
   /** The process must exit, because of the view that the store has. */
   halt(why: Halt): void;
@@ -147,7 +147,7 @@ export class Election {
     }
   }
 
-  /** Ends a batch of inputs: claims the store, or stores what has changed, if that is due. */
+  /** Finishes a batch of inputs: claims the store, or stores what has changed, if that is due. */
   flush(now: number, wallMs: number): void {
     if (!this.advance(now) || !this.link.isKnown) return;
     const { link, tenure, ranMs, record } = this;
@@ -265,7 +265,7 @@ export class Election {
     this.link.onFailed(call, why, isRefusal);
   }
 
-  /** Ends the tenure, and ignores all later inputs. */
+  /** Steps down, and ignores all later inputs. */
   stop(): void {
     this.isHalted = true;
     this.holds = false;

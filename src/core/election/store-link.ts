@@ -17,7 +17,7 @@ export interface Found {
   readonly record: StoreRecord;
 }
 
-/** Calls to the view store. Each must end with one result, which names its number. */
+/** Calls to the view store. Each must finish with one result, which names its number. */
 export interface StoreCalls {
   read(call: number): void;
   write(call: number, expected: string | null, record: StoreRecord): void;

@@ -64,7 +64,7 @@ export function recalled(
   result.version = version;
   result.count = deleted;
   result.previous = previous;
-  // The table does not have where the step ended, so the next one begins at the same key.
+  // The table does not have where the step stopped, so the next one begins at the same key.
   result.more = write === OperationKind.Clear;
   result.participants = participants;
   if (!committed) result.detail = 'the transaction was aborted';

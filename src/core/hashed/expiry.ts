@@ -174,7 +174,7 @@ export class Expiry {
     });
   }
 
-  /** Returns when the first value ends that is logged, but that a sweep of the store may miss. */
+  /** Returns the earliest expiry of the logged values that a sweep of the store may miss. */
   private nextLogged({ start, end }: KeyRange, log: ReplicaState): number {
     const { commitPoint, intents, last, prepared } = log;
     let next = Infinity;

@@ -168,7 +168,7 @@ export class HashedRecords {
 
   /**
    * Parks a read until the deletes of its expired records are committed. True if it waits. The
-   * result of a count includes the records, and is lowered by those that end.
+   * result of a count includes the records, and is lowered by those that expire.
    */
   awaitsEnd(
     request: number,

@@ -157,7 +157,7 @@ export class SnapshotReads {
     // Writes are delayed from the third collect on, after the first two did not agree.
     const holdMs = collects < 2 ? 0 : Math.min(HOLD_MS.most, HOLD_MS.least * 2 ** (collects - 2));
     for (const [place, keys] of groups.entries()) {
-      // Parts that are answered at once may have ended this collect, or the reading.
+      // Parts that are answered at once may have finished this collect, or the reading.
       if (reading.attempt !== attempt) return;
       const request = this.host.requests.expectResult((result) => {
         if (reading.attempt === attempt) this.onAnswer(reading, place, result);

@@ -134,7 +134,7 @@ export class CopyCheck {
   private passes: RecordPass[] = [];
   /** Those whose damage a pass has named. The next pass waits for their repair. */
   private readonly searched = new Set<BucketId>();
-  /** Buckets whose target has a server only until a move ends: see `LeavingReplicas`. */
+  /** Buckets whose target has a server only until a move finishes: see `LeavingReplicas`. */
   private readonly extended = new Set<BucketId>();
 
   constructor(

@@ -58,7 +58,9 @@ class Work {
   epoch: Epoch = 0;
   /** Set while rows may have vanished: the next key to compare with each donor; null at the end. */
   cursors: Map<Ordinal, Key | null> | null = null;
-  /** Rows with a damaged key. They stay until the comparison ends, so that a restart finds them. */
+  /**
+   * Rows with a damaged key. They stay until the comparison finishes, so that a restart finds them.
+   */
   readonly strays = new Set<Key>();
   /** Number of failed requests. It selects the donor, and the time to wait for a page. */
   failures = 0;
@@ -113,7 +115,7 @@ export class Repair {
   /** Buckets with an alarm that is not resolved. */
   readonly alarmed = new Set<BucketId>();
   private readonly fetches = new Map<ReplicaState, Fetch>();
-  /** When the last comparison of each bucket ended, monotonic ms. */
+  /** When the last comparison of each bucket finished, monotonic ms. */
   private readonly comparedMs = new Map<BucketId, number>();
   /** Buckets whose repairs are being written to the disk; null if there are none. */
   private repaired: Set<BucketId> | null = null;
@@ -369,7 +371,7 @@ export class Repair {
     }
   }
 
-  /** Ends a batch of which no donor has a copy. */
+  /** Abandons a batch of which no donor has a copy. */
   private giveUp(work: Work, { epoch }: LogRow): void {
     const { bucket, batch } = work;
     const { lost, host } = this;

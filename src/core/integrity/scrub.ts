@@ -108,7 +108,7 @@ export class Scrub {
     return present.slice(0, REPORTED);
   }
 
-  /** Call when records are read, written or may begin to move. It ends a rest of the scrub. */
+  /** Call when records are read, written or may begin to move. It wakes a resting scrub. */
   onUse(): void {
     this.uses = (this.uses + 1) % 2 ** 30;
   }

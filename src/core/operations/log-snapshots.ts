@@ -87,7 +87,9 @@ export class LogSnapshots {
     else host.outbox.writeBack(host.expect(() => this.answer(request, operation, state)));
   }
 
-  /** Ends the pauses that are over. Call at the end of a batch, when no commit is under way. */
+  /**
+   * Lifts the pauses that have expired. Call at the end of a batch, when no commit is under way.
+   */
   flush(): void {
     const { pauses, rests } = this;
     if (pauses.size === 0) return;

@@ -9,7 +9,7 @@ const MOST_KEYS = 1024;
 
 /**
  * True if a read continues without a turn, because its time is nearly over. Writes of other clients
- * end each turn, so a queue of updates that decline to write may be too slow.
+ * finish each turn, so a queue of updates that decline to write may be too slow.
  */
 export function isOverdue(waitedMs: number, timeoutMs: number): boolean {
   return waitedMs >= Math.max(timeoutMs / 2, timeoutMs - 2 * TURN_MS);
@@ -26,9 +26,10 @@ interface Turn {
  * Lets the updates that contend for a key read it one after the other, so that each write succeeds.
  * Otherwise all of them read the same version, and their attempts are quadratic.
  *
- * A turn ends with the next committed write of the key. It also ends after `TURN_MS`, because an
- * update may decline to write, or its client may be gone. Writes and other reads never wait for a
- * turn. Turns are kept only in memory, because the condition of the write makes an update correct.
+ * A turn finishes with the next committed write of the key. It also expires after `TURN_MS`,
+ * because an update may decline to write, or its client may be gone. Writes and other reads never
+ * wait for a turn. Turns are kept only in memory, because the condition of the write makes an
+ * update correct.
  */
 export class UpdateTurns {
   private readonly turns = new Map<Key, Turn>();

@@ -59,7 +59,7 @@ function usesOf(operation: Operation, { prefix }: Space): readonly (KeyUse | Lea
     const { keysOnly, countOnly, revision } = ordered.options;
     return [{ key: onlyKeyOf(ordered.range), readsValue: !keysOnly && !countOnly, revision }];
   }
-  // A renewal does not queue behind reads, because its lease could end meanwhile.
+  // A renewal does not queue behind reads, because its lease could expire meanwhile.
   return 'lease' in ordered ? [ordered.lease] : [];
 }
 

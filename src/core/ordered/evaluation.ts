@@ -361,7 +361,7 @@ export class Evaluation {
   }
 }
 
-/** True if the budget of the answer, and not the limit of the step, has ended the result. */
+/** True if the budget of the answer, and not the limit of the step, has truncated the result. */
 export function isShort(step: Step, { hasMore = false, versions }: StepResult): boolean {
   const limit = step.type === 'read' ? (step.options?.limit ?? 0) : 0;
   return hasMore && (limit === 0 || versions.length < limit);

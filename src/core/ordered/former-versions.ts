@@ -37,7 +37,9 @@ export class FormerVersions {
   constructor(
     private readonly rows: SpaceRows,
     budget: CacheBudget,
-    /** False if rows may be gone because the namespace was deleted, or the role has ended. */
+    /**
+     * False if rows may be gone because the namespace was deleted, or the primary has stepped down.
+     */
     private readonly isServed: (space: Space) => boolean = () => true,
   ) {
     this.known = new CachedMap(budget);

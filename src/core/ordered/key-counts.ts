@@ -17,7 +17,7 @@ export interface Counting {
   readonly range: KeyRange;
   /** A committed one. */
   readonly revision: Revision;
-  /** The count ends early after this time, monotonic ms. */
+  /** The count stops early after this time, monotonic ms. */
   readonly untilMs: number;
 }
 

@@ -82,7 +82,7 @@ export class LaggingWatchers {
     return all;
   }
 
-  /** If true, the read ends, because `takeDue` would discard what it has found for a watcher. */
+  /** If true, the read stops, because `takeDue` would discard what it has found for a watcher. */
   private get isAnyDue(): boolean {
     const { now } = this.host;
     return Array.from(this.waiting).some(({ untilMs }) => untilMs + SEARCH_MS <= now);

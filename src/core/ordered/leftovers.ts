@@ -19,7 +19,7 @@ interface Search {
 }
 
 /**
- * Removes each `newerRow` of a sweep that has ended, one page of a namespace in each tick. Each
+ * Removes each `newerRow` of a sweep that has finished, one page of a namespace in each tick. Each
  * primary looks for them once, because the former one may not have finished.
  */
 export class Leftovers {

@@ -32,13 +32,13 @@ interface Part<T> {
   run: KeptRun<T> | null;
 }
 
-/** Versions of a range. `hasMore`: the limit has ended them. */
+/** Versions of a range. `hasMore`: the limit has truncated them. */
 export interface Runs<T> {
   readonly parts: readonly RunPart<T>[];
   readonly hasMore: boolean;
 }
 
-/** Returns false to end a read. */
+/** Returns false to stop a read. */
 export type Visit<T> = (version: T) => boolean;
 
 /**

@@ -11,7 +11,7 @@ import type { SpaceRows } from './space-rows.js';
 /** Keys that are read from the store at once. */
 const AT_ONCE = 256;
 
-/** A read from the store that has not ended, and the keys that were changed since it began. */
+/** A read from the store that has not finished, and the keys that were changed since it began. */
 interface Load {
   readonly prefix: Key;
   readonly changed: Set<Key>;
@@ -67,7 +67,7 @@ export class NewestReader {
       for (const callback of load.waiting) callback(isLoaded);
     };
     const onPage: OnPage = (found, hasMore) => {
-      // False after `forget`, and after the end of the role.
+      // False after `forget`, and after the primary has stepped down.
       const isCurrent = this.loads.get(id) === load && this.loads.delete(id);
       if (found instanceof Damage || !isCurrent) return done(false);
       const versions = new Map<Key, KeyVersion>();

@@ -33,7 +33,7 @@ export interface OrderedLog extends Gates {
   readonly isDiskShort: boolean;
   /** Renewals that arrived before this time wait for no beacon any more, monotonic ms. */
   readonly servedMs: number;
-  /** Returns null if the role has ended. */
+  /** Returns null if the primary has stepped down. */
   segmentsOf(space: Space): KeySegments | null;
   /** Logs the clock, unless a recent entry has it. Call while something waits for a time. */
   keepTime(): void;

@@ -238,7 +238,7 @@ export class OrderedSpaces implements SpaceWriter {
     }
   }
 
-  /** A former revision keeps its keys, and none ends during a restore. */
+  /** A former revision keeps its keys, and none expires during a restore. */
   private awaitsExpired(
     request: number,
     operation: Operation,
@@ -464,7 +464,7 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   onFree(space: Space): void {
-    // Ends of leases come first, because requests may follow each other without a pause.
+    // Removals of leases come first, because requests may follow each other without a pause.
     this.leases.endings.onFree(space);
     this.host.parking.retry(this.log.id, [space.prefix, rangeQueueOf(space)]);
   }

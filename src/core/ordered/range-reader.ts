@@ -195,7 +195,7 @@ export class RangeReader {
 
   /**
    * Visits the keys of the range in order, as transaction `revision` left them, until `visit`
-   * returns false. Large values are left out as `APART`. `done` gets the damage that ended it.
+   * returns false. Large values are left out as `APART`. `done` gets the damage that stopped it.
    */
   read(
     space: Space,
@@ -205,7 +205,7 @@ export class RangeReader {
     done: (damage?: Damage) => void,
     { isReverse = false, values }: Partial<Pick<Need, 'isReverse' | 'values'>> = {},
   ): void {
-    // The sweep may end between the read of a page and its arrival.
+    // The sweep may finish between the read of a page and its arrival.
     const { rangeTombstone, revision: newest } = this.rows.stateOf(space, true);
     const mostRows = revision === newest ? LIMITS.scanRecords : MOST_ROWS;
     const visitRow = ({ name, bytes, damage }: NamedRow): boolean => {
@@ -255,7 +255,7 @@ export class RangeReader {
 
   /**
    * Reads the rows of the keys that were created in a range since its tombstone, so that a read
-   * does not pass the hidden rows. `done` gets null if that sweep has ended.
+   * does not pass the hidden rows. `done` gets null if that sweep has finished.
    */
   private newerKeys(
     space: Space,

@@ -189,7 +189,7 @@ export class RangeReads {
     this.sources.history.hold(space, revision);
   }
 
-  /** Refuses a request whose reading has not ended, or routes it again. */
+  /** Refuses a request whose reading has not finished, or routes it again. */
   onFailed(request: number, operation: Operation, space: Space, outcome: Outcome<unknown>): void {
     const { host, log } = this;
     if (outcome.type === 'damaged')

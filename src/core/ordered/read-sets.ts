@@ -54,7 +54,7 @@ export class ReadSets {
 
   /**
    * Returns false if the request must wait. `reservedMs`: 0 for no reservation. One that the
-   * request has already keeps its end.
+   * request has already keeps its expiry time.
    */
   begin(space: Space, request: number, ranges: RangeList, reservedMs: number): boolean {
     const { host } = this;

@@ -27,7 +27,7 @@ const TURN_BYTES = 4096 * KEY_BYTES;
 const NO_BYTES = new Uint8Array(0);
 const NO_VERSIONS: ReadonlyMap<Key, KeyVersion> = new Map();
 
-/** How a reading from the store has ended. */
+/** The outcome of a read from the store. */
 export type Outcome<T> =
   | { readonly type: 'read'; readonly value: T }
   /** It names a revision that is compacted, or later than its base. */

@@ -51,8 +51,8 @@ const SWEEPING = Symbol('sweeping');
 /**
  * Fills new ordered namespaces from backups, with their revisions. The primary builds all rows
  * itself, so no request can store a malformed one. Until the last part, the namespace is closed to
- * clients, its leases do not end, and its history is not trimmed. Then its revisions continue from
- * the floor of versions (B1).
+ * clients, its leases do not expire, and its history is not trimmed. Then its revisions continue
+ * from the floor of versions (B1).
  */
 export class Restores {
   /** True for each namespace that is being filled. Read from the store once. */

@@ -73,7 +73,7 @@ export const APART = new Uint8Array(0);
 export type BareOf = (record: StoredRecord) => Uint8Array;
 
 /**
- * A range tombstone: a transaction has deleted ranges, or ended a lease, with more keys than its
+ * A range tombstone: a transaction has deleted ranges, or removed a lease, with more keys than its
  * entry lists. Their rows are hidden from then on, until `Sweeps` or a write of the key moves them
  * into the history. A namespace has one at a time.
  */
@@ -249,7 +249,7 @@ export interface LeaseRow {
   readonly start: Key;
   /** The user that it was granted to; '' in a cluster without users. */
   readonly owner: string;
-  /** True if it is the time to live of keys, and ends when the last one leaves it. */
+  /** True if it is the time to live of keys, and is removed when the last one leaves it. */
   readonly endsWithKeys: boolean;
 }
 

@@ -16,7 +16,7 @@ import { restOf } from '../records/scan-pages.js';
 import { mostOf, orderOf, Page, passes, Ranking, type PageBudget } from './page.js';
 import { covers, NO_RANGES, outside, type RangeList } from '../records/range-lists.js';
 
-/** Returns false to end a walk. A large value is missing until `Base.whole` reads it. */
+/** Returns false to stop a walk. A large value is missing until `Base.whole` reads it. */
 export type VisitKey = (version: KeyVersion) => boolean;
 
 /** A range that a reading must walk or count before it continues. */

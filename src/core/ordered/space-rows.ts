@@ -60,7 +60,9 @@ import {
  * comes from `committedStates` and the store.
  */
 
-/** Ends a trial read at a cold row. One object, because a stack trace costs more than the read. */
+/**
+ * Aborts a trial read at a cold row. One object, because a stack trace costs more than the read.
+ */
 const COLD = new Error('the row is not in memory');
 
 type RowSource = Pick<StateStore, 'get' | 'peek'>;
@@ -100,7 +102,7 @@ export class SpaceRows {
 
   /**
    * Tries `read`, which must have no effects, for each item. Returns the first cold row of each,
-   * because a row names the next one. Ends when `read` returns false, or has passed `FETCH_BYTES`.
+   * because a row names the next one. Stops when `read` returns false, or has passed `FETCH_BYTES`.
    */
   coldIn<T>(items: Iterable<T>, read: (item: T) => unknown): NeededRow[] {
     const store = this.stateStore();
@@ -298,7 +300,7 @@ export class SpaceRows {
 
   /** Like `versionOf`, but the value is only valid until the next write. */
   peek(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
-    // First, because it may read the store, which ends the validity of a value.
+    // First, because it may read the store, which invalidates a peeked value.
     const { rangeTombstone } = this.stateOf(space, isCommitted);
     if (rangeTombstone !== null) return this.versionOf(space, key, isCommitted);
     if (isCommitted) {
@@ -402,7 +404,7 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
   return { ...stored, revision, historyBytes, blockBytes, deleted };
 }
 
-/** Returns the range tombstone in a row, unless its sweep has ended. */
+/** Returns the range tombstone in a row, unless its sweep has finished. */
 function openRangeTombstone(row: Uint8Array | null): RangeTombstone | null {
   const rangeTombstone = row && unpackRangeTombstone(row);
   return rangeTombstone !== null && rangeTombstone.ranges.length > 0 ? rangeTombstone : null;

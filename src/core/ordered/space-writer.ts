@@ -17,7 +17,7 @@ export interface SpaceWriter {
   uncommittedIn(space: Space, most: number): ReadonlyMap<Key, KeyVersion> | undefined;
   /** Returns the last uncommitted entry that changes a key of the ranges; 0 if there is none. */
   pendingIn(space: Space, ranges: RangeList): Sequence;
-  /** Ends the read set of a request, if it has one, and continues what waited for it. */
+  /** Releases the read set of a request, if it has one, and continues what waited for it. */
   release(space: Space, request: number): void;
   /** Continues what waits for read sets of the namespace. */
   onFree(space: Space): void;

@@ -163,7 +163,9 @@ export class Sweeps {
     this.reader.names(space, after, onPage, Math.min(PART_KEYS, host.settings.deletedAtOnce));
   }
 
-  /** False if the role has ended, the namespace was deleted, or the log takes no entries. */
+  /**
+   * False if the primary has stepped down, the namespace was deleted, or the log takes no entries.
+   */
   private mayLog(progress: Progress): boolean {
     const { prefix } = progress.space;
     if (this.running.get(prefix) !== progress || !this.log.mayAct) return false;

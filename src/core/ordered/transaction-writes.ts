@@ -312,12 +312,12 @@ export function keysShownBy({ keys, start, heldBytes }: LeaseRow): readonly Key[
 
 /** Counted for each changed key, besides its name and its value. Bounds the number of keys, too. */
 const ROW_BYTES = Math.floor(LIMITS.orderedBytes / LIMITS.orderedKeys);
-/** The entry that ends a lease has the name of each key this often. */
+/** The entry that removes a lease has the name of each key this often. */
 const NAMES = 2;
 
 /**
  * Returns an upper bound of the bytes that these changes take in the history, and in the entry that
- * ends a lease with these keys. Other entries may be larger: see `checkSize`.
+ * removes a lease with these keys. Other entries may be larger: see `checkSize`.
  */
 export function loggedBytes(
   changed: Iterable<Pick<KeyVersion, 'key' | 'value'>>,

@@ -239,7 +239,10 @@ export class OrderedTransactions {
     this.host.outbox.deleted({ cause: 'DeleteRange', user, keys, revision, lease: 0 });
   }
 
-  /** Returns true if the transaction is refused, or waits for the end of a lease or a sweep. */
+  /**
+   * Returns true if the transaction is refused, or waits for the removal of a lease, or for a
+   * sweep.
+   */
   private refusesOrAwaits(
     request: number,
     operation: Operation,
@@ -349,8 +352,9 @@ export class OrderedTransactions {
     isWrite: boolean,
   ): void {
     const { host, log, reads, spaces } = this;
-    // No request waits for a read set that begins and ends in one call. A retry of the waiting ones
-    // would include this transaction, if it waits for something else, and so never end.
+    // No request waits for a read set that is created and released in one call. A retry of the
+    // waiting ones would include this transaction, if it waits for something else, and so never
+    // finish.
     let mayBeAwaited = spaces.readSets.has(space, request);
     if (isWrite && !this.beginsReadSet(request, operation, space, transaction)) return;
     const { revision } = spaces.rows.stateOf(space, true);

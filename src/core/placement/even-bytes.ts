@@ -19,8 +19,8 @@ export interface Sizes {
  * null if no exchange is worth it.
  *
  * Each set of servers keeps its number of buckets. So there are no more logs, copies stay spread,
- * and the policy `ring` leaves the result as it is. Each exchange lowers the sum of
- * bytes² ÷ buckets over all servers, so repeated calls come to an end.
+ * and the policy `ring` leaves the result as it is. Each exchange lowers the sum of bytes² ÷
+ * buckets over all servers, so repeated calls terminate.
  */
 export function evenBytes(
   before: PlacementTable,

@@ -134,7 +134,7 @@ export function spreadShards<Server extends ShardCandidate>(
     shards.set(one, to);
     return true;
   };
-  // Each step lowers the sum of the costs, so this ends.
+  // Each step lowers the sum of the costs, so this terminates.
   while (movable.filter(swap).length > 0 || movable.some(move));
   const moved = servers.filter((server) => shards.get(server) !== server.shard);
   return new Map(moved.map((server) => [server.ordinal, shards.get(server)!]));

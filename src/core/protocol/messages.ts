@@ -29,7 +29,7 @@ export class Prepare {
     readonly previousSequence: Sequence,
     readonly previousBallot: Ballot,
     readonly commitPoint: Sequence,
-    /** The sender's log ends with these entries, so the receiver cuts what follows them. */
+    /** The sender's log ends with these entries, so the receiver truncates what follows them. */
     readonly settle: boolean,
     /** Null: there are no entries, only a new commit point. */
     readonly run: EntryRun | null,
@@ -204,7 +204,7 @@ export interface CausalMeta {
   readonly whole: boolean;
 }
 
-/** The part of an ended log that has the earlier history of some buckets. */
+/** The part of a split or merged log that has the earlier history of some buckets. */
 export interface Origin {
   readonly log: LogId;
   readonly first: Sequence;
@@ -588,7 +588,9 @@ export class Heartbeat {
   readonly census: readonly BucketCount[] = [];
   /** Sizes of the namespaces in the same buckets; empty in most heartbeats. */
   readonly sizes: readonly LogSize[] = [];
-  /** Logs whose primary the server is, and whose former logs have ended: see `LogRow.ending`. */
+  /**
+   * Logs whose primary the server is, and whose former logs have logged End: see `LogRow.ending`.
+   */
   readonly begun: readonly LogId[] = [];
   /** Logs that the server has not compared with other replicas since it started. */
   readonly unverified: readonly LogId[] = [];

@@ -16,9 +16,9 @@ import type { View, ViewDelta } from '../view/view.js';
  * - received: the new `ReplicaState.received` of a partial copy
  * - copied: the partial copy is complete, and its records are durable in the state store
  * - dropped: the log is not held here any more, and the records of these buckets are deleted
- * - regrouped: the ended logs continue in new ones, which have all of their buckets
+ * - regrouped: split or merged logs continue in new ones, which have all of their buckets
  * - causal: a change of the bucket's causal store
- * - unread: a read that a release waits for has become due, or has ended
+ * - unread: a read that a release waits for has become due, or has finished
  * - view, viewDelta: this view is to be adopted
  */
 export type LogRecord =
@@ -94,7 +94,7 @@ export interface Digested {
   readonly damage?: readonly DamagedBucket[];
 }
 
-/** A log that continues from ended ones. */
+/** A log that continues from split or merged ones. */
 export interface Successor {
   readonly log: LogId;
   readonly buckets: readonly BucketId[];
@@ -321,7 +321,7 @@ export interface Outbox {
   alarm(alarm: Alarm): void;
   /** Reports deleted keys for the audit log, when their entry is logged. */
   deleted(deletion: IndirectDeletion): void;
-  /** Ends a batch of inputs after `ms`, even if it is empty. */
+  /** Flushes a batch of inputs after `ms`, even if it is empty. */
   flushIn(ms: number): void;
 }
 

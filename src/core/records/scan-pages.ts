@@ -9,12 +9,14 @@ import type { AnsweredRecord, Operation, StoredRecord } from '../common/operatio
 /** A page of a scan ends with the record that reaches this size. */
 export const SCAN_BYTES = 512 * 1024;
 /**
- * Most stored rows that a page passes, so that it ends in time. The keys of one hash tag, which
+ * Most stored rows that a page passes, so that it finishes in time. The keys of one hash tag, which
  * may belong to another log, can be millions of rows in a row.
  */
 export const PASSED_ROWS = 65_536;
 const NO_VALUE = new Uint8Array(0);
-/** One step of a count ends with the page that reaches one of these, so that it ends in time. */
+/**
+ * One step of a count ends with the page that reaches one of these, so that it finishes in time.
+ */
 const COUNT_STEP = { records: 16_384, ms: 100 } as const;
 /** Size of the pages that a server reads for itself. */
 export const WALK_PAGE = { records: 2048, bytes: 1024 * 1024 } as const;
@@ -103,8 +105,8 @@ export function scanned(
 /**
  * Reads the records of some buckets in a range, a page at a time, in key order, with only the heads
  * of their values. `page` gets the key after which more may follow, or '', and returns false to
- * stop. `done` gets true if the end was reached. A lost record is a `damageMark`. Other damage ends
- * the walk.
+ * stop. `done` gets true if the end was reached. A lost record is a `damageMark`. Other damage
+ * stops the walk.
  */
 export function walk(
   host: HostWith<'integrity'>,
@@ -144,7 +146,7 @@ interface Counted {
 
 interface Counter {
   readonly isCounted: (record: StoredRecord) => boolean;
-  /** Returns true to end the step with the present page. */
+  /** Returns true to finish the step with the present page. */
   readonly isFull?: () => boolean;
 }
 
@@ -156,7 +158,7 @@ export function countStep(
   { isCounted, isFull }: Counter,
   done: (step: Counted | Damage) => void,
 ): void {
-  // A step that outlasts its caller would be repeated from the beginning, without end.
+  // A step that outlasts its caller would be repeated from the beginning, forever.
   const untilMs = host.now + Math.min(COUNT_STEP.ms, operation.timeoutMs / 2);
   let [count, read] = [0, 0];
   const last: AnsweredRecord[] = [];

@@ -5,7 +5,7 @@ const LATE_FACTOR = 2;
 const SLACK_MS = 5;
 /**
  * Weight of a sample in the usual time. While data moves, only late samples count, and little: they
- * end the throttling if the clients' own load has grown.
+ * stop the throttling if the clients' own load has grown.
  */
 const WEIGHT = { atRest: 0.05, late: 0.002 } as const;
 

@@ -44,7 +44,7 @@ export class EarlyMessages {
   keep(from: Ordinal, message: PeerMessage & { ballot: Ballot; log: LogId }): boolean {
     const epoch = ballotEpoch(message.ballot);
     const { view, peers, self } = this.host;
-    // A log that the view lacks is of a later view, or has ended.
+    // A log that the view lacks is of a later view, or was split or merged.
     if (epoch <= (rowOf(view, message.log)?.epoch ?? view.epoch)) return false;
     if (!isOfPrimary(message)) return true;
     const bytes = this.bytes + messageBytes(message);

@@ -10,8 +10,8 @@ import type { Outbox } from '../protocol/outbox.js';
  */
 
 /**
- * Logs that are remembered in addition to those that ended last. Their entries are deleted long
- * before there are more.
+ * Logs that are remembered in addition to those that were split or merged last. Their entries are
+ * deleted long before there are more.
  */
 const MOST_OLDER = 32;
 
@@ -37,7 +37,7 @@ export function firstOf(origins: readonly Origin[]): Sequence {
   return 1 + Math.max(0, ...origins.map(({ last }) => last));
 }
 
-/** Returns the origins of a log that gets `buckets` from ended logs. */
+/** Returns the origins of a log that gets `buckets` from split or merged logs. */
 export function originsOf(
   buckets: readonly BucketId[],
   former: readonly (Lineage & { readonly last: Sequence })[],

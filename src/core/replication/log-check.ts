@@ -87,7 +87,7 @@ export class LogCheck {
 
   /**
    * The clock of the log, as other replicas counted it, ms; 0 if unknown. Only replicas with the
-   * same last entry count, because a lease that a replica lacks would end early by its clock.
+   * same last entry count, because a lease that a replica lacks would expire early by its clock.
    */
   get clockMs(): number {
     const { last, lastBallot } = endOf(this.state);
@@ -115,7 +115,8 @@ export class LogCheck {
 
   /** Call when the primary sent a message that cannot be accepted before the check is over. */
   hurry(): void {
-    // The next tick ends a check that only waited. A request could name entries that are cut.
+    // The next tick finishes a check that only waited. A request could name entries that are
+    // truncated.
     if (this.host.now - this.sentMs >= HURRY_MS && !this.isDone) this.ask();
   }
 
@@ -228,7 +229,8 @@ export class LogCheck {
       if (isFetching && (this.isWaiting || server !== this.row.replicas[0])) continue;
       const after = server === source ? this.after : state.commitPoint;
       // A secondary needs the entries of its primary also if its own log seems more complete.
-      // Otherwise it names its end, because the primary may have cut the entries that both hold.
+      // Otherwise it names its end, because the primary may have truncated the entries that both
+      // hold.
       const seemsAhead = isFetching && !isAhead(this.tails.get(server)!, own);
       const end = seemsAhead ? { last: after, lastBallot: 0 } : own;
       host.peers.send(server, {

@@ -9,8 +9,8 @@ interface Log {
  *
  * The monotonic clock of the primary drives it. Every other replica counts on from the last entry
  * that it received, on its own monotonic clock. So a new primary continues from the present moment,
- * and a lease never ends early: each replica has its checkpoint, and counts only time that
- * has passed since. The clock stands still while no replica runs.
+ * and a lease never expires early: each replica has its checkpoint, and counts only time that has
+ * passed since. The clock stands still while no replica runs.
  */
 export class LogClock {
   /** Clock of the log minus this server's monotonic clock. Unused while `heardMs` is set. */

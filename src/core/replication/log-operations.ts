@@ -5,7 +5,7 @@ import type { Version } from '../common/ids.js';
 export interface LogOperations {
   /** Call when the primary is ready. */
   begin(): void;
-  /** Call when the role of the primary ended. */
+  /** Call when the primary steps down. */
   end(): void;
   tick(): void;
   onCommitted(entry: Entry): void;

@@ -12,7 +12,7 @@ import type { ReplicaState } from './replica-state.js';
 
 /** The logs that a server holds. */
 interface HeldReplicas {
-  /** True when no log that ends together with this one has an open transaction. */
+  /** True when no log of the same split or merge has an open transaction. */
   mayEnd(row: LogRow): boolean;
   /** Applies the committed entries of the log with the next tick. */
   applyLater(state: ReplicaState): void;

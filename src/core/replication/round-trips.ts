@@ -8,7 +8,7 @@ const WINDOWS = 8;
 const FULL_LOAD_MS = 1000;
 /** A round trip takes at most this number of turns of the answering server's event loop. */
 const TURNS = 4;
-/** A backlog of work is expected to end within this time. */
+/** A backlog of work is expected to finish within this time. */
 const BACKLOG_MS = 3000;
 
 interface OpenPulse {
@@ -43,7 +43,7 @@ class Window {
  * of a round trip is the part that the load of that server does not explain.
  */
 export class RoundTrips {
-  /** When the last answered pulse was sent. Waits that ended later have no verdict yet. */
+  /** When the last answered pulse was sent. Waits that finished later have no verdict yet. */
   confirmedMs = -Infinity;
   private answeredMs = -Infinity;
   /** Both oldest first. */
@@ -84,7 +84,7 @@ export class RoundTrips {
   }
 
   /**
-   * Judges the waits that ended by `untilMs`. A pulse from that time or later must be answered,
+   * Judges the waits that finished by `untilMs`. A pulse from that time or later must be answered,
    * because an answer cannot report the load that delayed it after it was made.
    */
   judge(untilMs: number): Verdict {

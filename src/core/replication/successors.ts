@@ -4,12 +4,13 @@ import { inheritedRows } from '../protocol/request-results.js';
 import { type KeySpace, ReplicaState } from './replica-state.js';
 
 /**
- * Makes the replica of a log whose buckets come from logs that have ended, with all their entries
- * committed. Every replica has the same ends, so all make the same state, and nothing is sent.
+ * Makes the replica of a log whose buckets come from split or merged logs, with all their entries
+ * committed. Every replica has the same End entries, so all make the same state, and nothing is
+ * sent.
  *
  * The new log continues from the highest sequence, ballot and version. Its clock is the earliest of
- * the former ones: a lease may live longer after logs with different clocks were joined, but never
- * ends early. A partial copy continues at the first cursor of the former ones.
+ * the former ones: a lease may live longer after logs with different clocks were merged, but never
+ * expires early. A partial copy continues at the first cursor of the former ones.
  */
 export function successorOf(
   log: LogId,

@@ -13,7 +13,9 @@ const RETRY_MS = 60_000;
 
 interface Wait {
   readonly commitPoint: Sequence;
-  /** The log, and while it ends also its successors, under whose names writes are parked. */
+  /**
+   * The log, and during a split or merge also its successors, under whose names writes are parked.
+   */
   places: readonly PlaceId[];
   /** True if entries are uncommitted. Otherwise only parked writes can wait. */
   readonly hasEntries: boolean;

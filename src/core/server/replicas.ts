@@ -88,7 +88,7 @@ const PLAN_WAIT_MS = 20_000;
  *   secondary, primary → learner    taken out of the set, but still in the target
  *   any → checking, checkingLearner a newer row voids a check made without the view leader
  *   primary → sealed                the last replicas stop; it stays so until the process exits
- *   any → idle → (none)             not in the row, so kept until `discard`; or after a split or merge
+ *   any → idle → (none)             not in the row, so kept until `discard`; or split or merged
  */
 type Role =
   'idle' | 'sealed' | 'heir' | 'checking' | 'checkingLearner' | 'learner' | 'secondary' | 'primary';

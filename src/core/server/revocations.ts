@@ -127,7 +127,7 @@ function withoutSecrets(operation: Operation, result: Result, users: Users): Res
 }
 
 /**
- * Returns the refusal of an operation that lacks a permission. Permissions end with their
+ * Returns the refusal of an operation that lacks a permission. Permissions are deleted with their
  * namespace, and a new grant would not help the handle of a deleted one (I1).
  */
 export function denialOf(

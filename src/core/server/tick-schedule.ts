@@ -13,7 +13,7 @@ const RESTING_MS = 250;
  *
  * A server *rests* when it has had only routine input for `restAfterMs`, and nothing waits for a
  * time. It then sleeps until a beacon, a heartbeat or a pulse is due, because each wake-up costs
- * CPU time. Any other input ends the rest.
+ * CPU time. Any other input wakes it.
  */
 export class TickSchedule {
   /** Time of the next tick. Read it after each batch of inputs, which may make it earlier. */

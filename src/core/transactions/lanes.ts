@@ -120,7 +120,7 @@ export class Lanes {
     this.review(lane);
   }
 
-  /** Ends long waits, because the awaited group may be stuck for a reason of its own. */
+  /** Stops long waits, because the awaited group may be stuck for a reason of its own. */
   tick(): void {
     const oldMs = this.host.now - MOST_RESENDS * this.host.settings.resendMs;
     for (const [name, lane] of this.lanes) {

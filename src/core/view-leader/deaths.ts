@@ -42,7 +42,7 @@ export class Deaths {
     private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
   ) {}
 
-  /** Call when the heartbeat stream of the server has ended, or was not opened yet. */
+  /** Call when the heartbeat stream of the server has closed, or was not opened yet. */
   suspect(server: Ordinal, wasHeard: boolean, now: number): void {
     if (this.suspects.has(server) || !this.draft.isUp(server)) return;
     const pauseMs = PAUSE_MS.least;

@@ -26,7 +26,7 @@ export interface Evidence {
 
 /** Servers that are about to be down although they have not been silent for long. */
 export interface Away {
-  /** Their processes have ended: see `Deaths`. They are treated like silent ones. */
+  /** Their processes have exited: see `Deaths`. They are treated like silent ones. */
   readonly dead: ReadonlySet<Ordinal>;
   /** Other servers cannot reach them. They are treated like silent ones. */
   readonly lost: ReadonlySet<Ordinal>;

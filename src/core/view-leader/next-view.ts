@@ -305,7 +305,7 @@ export class NextView {
     }
     if (!sets) return;
     this.newSets.add(log);
-    // Former logs must end under one primary, whichever of their successors the change is for.
+    // Former logs must log End under one primary, whichever of their successors the change is for.
     for (const other of groupOf(row, this.logs.values())) {
       this.enter({ ...other, replicas }, '', dueMs);
       this.newSets.add(other.log);
@@ -318,7 +318,10 @@ export class NextView {
     this.enter(seal === null ? withoutSeal(row) : { ...row, seal }, reason);
   }
 
-  /** Gives the buckets of logs with the same replicas to new logs, which begin when these end. */
+  /**
+   * Gives the buckets of logs with the same replicas to new logs, which begin when these have
+   * logged End.
+   */
   replaceLogs(former: readonly LogRow[], successors: readonly NewLog[], reason: string): void {
     const ending = former.map(({ log, buckets, target }) => ({ log, buckets, target }));
     const followsLoss = former.some(({ log }) => this.founded.has(log));
@@ -334,7 +337,7 @@ export class NextView {
     }
   }
 
-  /** Notes that the former logs of this one have ended, so that it can change on its own. */
+  /** Notes that the former logs of this one have logged End, so that it can change on its own. */
   begin(log: LogId): void {
     const row = this.logs.get(log);
     if (row === undefined || row.ending === null) return;
@@ -427,7 +430,7 @@ export class NextView {
     return delta;
   }
 
-  /** Ends `Member.emptied` in the view that lets the server take data again. */
+  /** Clears `Member.emptied` in the view that lets the server take data again. */
   private refill(): void {
     for (const { emptied: _, ...member } of this.members().filter((one) => one.emptied)) {
       const { ordinal } = member;
@@ -475,7 +478,7 @@ function assertRow(row: LogRow, before: LogRow | undefined, view: View): void {
   }
 }
 
-/** Adds the time at which the change began, and at which it ended if it has. */
+/** Adds the time at which the change began, and at which it finished if it has. */
 function dated(change: ViewChange, atMs: number): ViewChange {
   const { phase, beganAtMs, endedAtMs } = change;
   const began = beganAtMs === 0 ? atMs : beganAtMs;

@@ -182,7 +182,7 @@ export class OperatorCommands {
   /**
    * Returns to the table before the running view change: replicas that have moved move back, and
    * their former servers are no longer drained. A bucket continues as planned if it had fewer
-   * servers before, or if one of them is gone, or may be because its drain has ended.
+   * servers before, or if one of them is gone, or may be because its drain has finished.
    */
   private cancel(): void {
     const { draft, leader } = this;

@@ -34,7 +34,7 @@ interface Contact {
   readonly sinceMs: number;
   /** Last heartbeat. */
   heardMs: number;
-  /** Begin of the last attempt to connect, and end of the last one that ended. */
+  /** When the last attempt to connect started, and when an attempt last finished. */
   triedMs: number;
   endedMs: number;
   isReached: boolean;
@@ -135,7 +135,7 @@ export class Reachability {
   }
 
   /**
-   * An attempt to connect to `server` ended; `why` it failed, or ''. `hasBadCertificate`: the
+   * An attempt to connect to `server` finished; `why` it failed, or ''. `hasBadCertificate`: the
    * certificate of the server was refused.
    */
   tried(server: Ordinal, why: string, now: number, hasBadCertificate = false): void {

@@ -20,7 +20,7 @@ export interface HandedOver {
   recordsTaken: number;
 }
 
-/** The figures of a view change that has ended. */
+/** The figures of a view change that has finished. */
 export interface FinishedMove {
   readonly replicasMoved: number;
   readonly replicasLeast: number;
@@ -52,7 +52,7 @@ export class RebalanceProgress {
   private readonly pages = new Map<string, number>();
   private readonly unpublished = new Set<Admission>();
   private formerMove: FinishedMove | undefined;
-  /** What earlier changes have moved for the same plan. A slow learner ends a change early. */
+  /** What earlier changes have moved for the same plan. A slow learner finishes a change early. */
   private earlier = NO_MOVE;
   private hasAdvanced = true;
   private advancedMs = 0;
@@ -246,7 +246,7 @@ export class RebalanceProgress {
     this.of(admit).recordsTaken += sign * recordsTaken;
   }
 
-  /** Ends the change when no replica is missing, and deletes the tables from before it. */
+  /** Finishes the change when no replica is missing, and deletes the tables from before it. */
   finish(): void {
     const { draft } = this;
     const { change } = draft;

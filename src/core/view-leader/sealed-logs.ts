@@ -37,7 +37,7 @@ export class SealedLogs {
   }
 
   /**
-   * Ends the seals of the logs that can serve again with this server. A single replica serves
+   * Removes the seals of the logs that can serve again with this server. A single replica serves
    * only after the answer to its registration, so no other server resumes its log meanwhile (V2).
    * It resumes the log itself, because the seal spares it the comparison with absent learners.
    */

@@ -65,15 +65,15 @@ export interface RemovalContext {
 interface Orphan {
   readonly row: LogRow;
   readonly survivors: Survivors | null;
-  /** True when the survivors hold former logs, which they still have to end. */
+  /** True when the survivors hold former logs, which they still have to close with an End entry. */
   readonly isEnding: boolean;
   /** Number of its buckets that the survivors have. The others begin empty. */
   readonly kept: number;
 }
 
 /**
- * Ends the drains that wait for nothing (D5, M2). The view records that as `Member.emptied`, so no
- * later view leader and no holder needs an answer of the server, which may be gone by then.
+ * Finishes the drains that wait for nothing (D5, M2). The view records that as `Member.emptied`, so
+ * no later view leader and no holder needs an answer of the server, which may be gone by then.
  */
 export function endDrains(draft: NextView, reports: ReadonlyMap<Ordinal, Heartbeat>): void {
   for (const member of draft.view.members.values()) {
@@ -287,7 +287,7 @@ export class ServerRemoval {
         const survivors = survivorsIn(row.log);
         return { row, survivors, isEnding: false, kept: survivors ? row.buckets.length : 0 };
       }
-      // Copies that agree on one former log may differ in another, so a single server ends them.
+      // Copies that agree on one former log may differ in another, so a single server closes them.
       const { replicas, records } = survivorsIn(former.log)!;
       const held = row.ending!.filter(({ log }) => copies.get(log)?.has(replicas[0]!));
       const kept = row.buckets.filter((one) => held.some(({ buckets }) => hasBucket(buckets, one)));

@@ -42,7 +42,7 @@ export interface Finding {
 
 /**
  * Marks servers as slow when their peers report it, takes them out of the replica sets that can
- * spare them, and ends their probation (H2). The mark is part of the view, so all primaries agree
+ * spare them, and lifts their probation (H2). The mark is part of the view, so all primaries agree
  * on it, and it outlives this process.
  */
 export class SlowServers {
@@ -97,7 +97,9 @@ export class SlowServers {
     draft.voidProposals((learner) => learner === member.ordinal);
   }
 
-  /** Call when an attempt to connect to the server ends. Returns the report that waited for it. */
+  /**
+   * Call when an attempt to connect to the server finishes. Returns the report that waited for it.
+   */
   takeHeld(server: Ordinal): Finding | undefined {
     const finding = this.held.get(server);
     this.held.delete(server);
@@ -120,7 +122,7 @@ export class SlowServers {
     dropForgotten(view, this.laggedMs, this.marked, this.held);
   }
 
-  /** Call at each tick. Ends probations that no peer can end, and brings the rows in line. */
+  /** Call at each tick. Lifts probations that no peer can lift, and brings the rows in line. */
   tick(wallMs: number): void {
     const { draft } = this;
     const slow = draft.members().filter((member) => slownessOf(member) !== undefined);
@@ -211,7 +213,7 @@ export class SlowServers {
   }
 }
 
-/** Ends the probation of a server that starts again, without a strike: it was dead, not slow. */
+/** Lifts the probation of a server that starts again, without a strike: it was dead, not slow. */
 export function afterRestart(slowness: Slowness, wallMs: number): Slowness {
   if (slowness.endedAtMs > 0) return slowness;
   return { ...ended(slowness, wallMs), strikes: Math.max(0, slowness.strikes - 1) };

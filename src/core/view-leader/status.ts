@@ -69,7 +69,7 @@ export interface MemberStatus {
   readonly isRepairing: boolean;
   /** See `ClockSkews.of`. */
   readonly skewMs: number;
-  /** What its drain waits for, for people. Only `Member.emptied` shows the end. */
+  /** What its drain waits for, for people. Only `Member.emptied` shows that it has finished. */
   readonly drainWaitsFor: string;
   /** Records of the running view change, planned and done, to other servers and from them. */
   readonly recordsToSend: number;
@@ -387,7 +387,7 @@ function isDropping(view: View, inputs: StatusInputs): boolean {
   if (Array.from(view.logs.values()).some((row) => tidied(row, isFit) !== null)) return true;
   // A copy stays beyond the epoch that took it out, until its successors are in sync (M2).
   for (const [server, { copies, unreleased, keptForDamage }] of reports) {
-    // A lost key does not keep a move from ending (M1).
+    // A lost key does not keep a move from finishing (M1).
     const kept = new Set(keptForDamage);
     const isUnwanted = copies.some(({ log }) => {
       if (kept.has(log)) return false;

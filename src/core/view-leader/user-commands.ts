@@ -120,7 +120,7 @@ export class UserCommands {
     );
   }
 
-  /** Ends the token with this id at once, or all tokens of the user if `id` is null. */
+  /** Revokes the token with this id at once, or all tokens of the user if `id` is null. */
   revokeToken(name: string, id: string | null): UserAnswer {
     const user = this.userNamed(name);
     const tokens = user.tokens.filter(({ hash }) => id !== null && tokenIdOf(hash) !== id);

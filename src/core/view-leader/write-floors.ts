@@ -20,7 +20,7 @@ export interface FloorSettings {
  * copy can be expected: a learner is up and has a link to the primary, or `--degrade-after` is not
  * over. If neither holds, no other server can take the place of the one that is missing, and the
  * floor falls to the replicas that are left. It rises again with the next learner that is admitted.
- * The waiting for a server ends at once when the operator removes it, or lowers `min-in-sync`.
+ * The waiting for a server stops at once when the operator removes it, or lowers `min-in-sync`.
  */
 export class WriteFloors {
   /** Logs that take no writes and cannot expect a copy, and since when, monotonic ms. */
@@ -52,7 +52,7 @@ export class WriteFloors {
     if (this.revision !== draft.revision) this.look();
     const { waitMs } = this;
     this.waitingMs = new Map(this.short.map((log) => [log, this.waitingMs.get(log) ?? now]));
-    // A short pause of another replica must not end the patience with a reboot.
+    // A short pause of another replica must not cut short the wait for a reboot.
     return this.short
       .filter((log) => now - this.waitingMs.get(log)! >= waitMs / 3)
       .flatMap((log) => learnersOf(draft.row(log)!))

@@ -9,7 +9,7 @@ import { bucketOf, type Spaces } from './key-location.js';
  *
  * The buckets of a log are fixed. Before some of them move to other servers, or when other logs
  * have come to the same servers, the view gives the buckets to new logs
- * (`view-leader/regrouping.ts`). The replicas then end the former logs (`EntryKind.End`) and
+ * (`view-leader/regrouping.ts`). The replicas then close the former logs (`EntryKind.End`) and
  * continue from the same state (`replication/successors.ts`), without the view leader (V3).
  */
 
@@ -48,7 +48,7 @@ export function firstEnding({ ending }: LogRow): LogId {
   return ending?.[0]?.log ?? NO_LOG;
 }
 
-/** True when `log` is one of the former logs that must end before the log of the row begins. */
+/** True when `log` is one of the former logs that must log End before the log of the row begins. */
 export function follows({ ending }: LogRow, log: LogId): boolean {
   return ending !== null && ending.some((former) => former.log === log);
 }

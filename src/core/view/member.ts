@@ -18,8 +18,8 @@ export interface Member extends FailureDomains {
   /** The server is to hold no data. It serves its buckets until other servers hold them. */
   readonly drained: boolean;
   /**
-   * Set when a drain has ended, until the server runs and is to hold a bucket again. Other servers
-   * have all its data. None of its causal writes has a higher number than `lastWrite`.
+   * Set when a drain has finished, until the server runs and is to hold a bucket again. Other
+   * servers have all its data. None of its causal writes has a higher number than `lastWrite`.
    */
   readonly emptied?: { readonly lastWrite: number } | undefined;
   /** Number of its shard with the policy `shards`, from 1 on; 0: none. */
@@ -99,7 +99,7 @@ export function isExpected(member: Staged): boolean {
   return !hasLeft(member) && stageOf(member) !== 'replaced';
 }
 
-/** True if the drain of the server has ended, so that it may be stopped for good (D5). */
+/** True if the drain of the server has finished, so that it may be stopped for good (D5). */
 export function isDrained(member: Staged): boolean {
   return member?.drained === true && member.emptied !== undefined;
 }

@@ -37,7 +37,7 @@ export class Cohort<T extends Lagging> {
   /** `upTo`: the read begins after this revision, and has come that far. */
   constructor(public upTo: Revision) {}
 
-  /** True if the read should end, which bounds its memory and its time. */
+  /** True if the read should stop, which bounds its memory and its time. */
   get isFull(): boolean {
     return this.bytes >= COHORT_BYTES;
   }

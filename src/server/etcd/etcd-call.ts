@@ -36,9 +36,9 @@ export interface EtcdCaller extends IncomingCall {
 
 /**
  * Sends responses of a stream, which the transport does not change. `written` is called when the
- * system has taken them or the call is over: a handler that waits for it has back-pressure.
- * A `PartedMessage` is one encoded response, and later ones wait behind it. If it fails, the call
- * ends with the EtcdError that its parts throw.
+ * system has taken them or the call is over: a handler that waits for it has back-pressure. A
+ * `PartedMessage` is one encoded response, and later ones wait behind it. If it fails, the call
+ * fails with the EtcdError that its parts throw.
  */
 export type Send<Response> = (
   responses: readonly (Response | PartedMessage)[],
@@ -97,7 +97,7 @@ export class EtcdCall implements IncomingCall {
     return this.controller.signal;
   }
 
-  /** Ends the call. A transport calls it with `ERRORS.cancelled` when its client is gone. */
+  /** Closes the call. A transport calls it with `ERRORS.cancelled` when its client is gone. */
   end(why: EtcdError): void {
     this.ended ??= why;
     if (this.controller === null) return;
@@ -115,7 +115,7 @@ export class EtcdCall implements IncomingCall {
     return Date.now() >= Number(this.caller.getDeadline());
   }
 
-  /** Counts memory of the answer until the call ends. A negative number gives it back. */
+  /** Counts memory of the answer until the call closes. A negative number gives it back. */
   keep(bytes: number): void {
     if (this.isDone) return;
     this.memory.add(bytes);
@@ -172,7 +172,7 @@ export class EtcdCall implements IncomingCall {
     }
   }
 
-  /** A stream ends at once, also while its handler waits for an operation. */
+  /** A stream closes at once, also while its handler waits for an operation. */
   private untilEnded(handle: () => unknown): Promise<unknown> {
     const { signal } = this;
     return new Promise((resolve, reject) => {

@@ -128,8 +128,8 @@ export class EtcdServer {
   }
 
   /**
-   * Ends the call when its store is replaced or has no leader, or when this server stops. Ends it
-   * at once if it would take the memory that is left to short calls.
+   * Closes the call when its store is replaced or has no leader, or when this server stops. Closes
+   * it at once if it would take the memory that is left to short calls.
    */
   add(call: WaitingCall): void {
     if (this.isStopped) call.end(ERRORS.stopped);

@@ -19,7 +19,7 @@ export interface EtcdDefinition {
 type RequestOf<D extends EtcdDefinition> = ReturnType<D['requestDeserialize']>;
 type ResponseOf<D extends EtcdDefinition> = Parameters<D['responseSerialize']>[0];
 
-/** A stream of requests ends when the client has sent its last one, or the call has ended. */
+/** A stream of requests closes when the client has sent its last one, or the call has closed. */
 type HandlerOf<D extends EtcdDefinition> = D['responseStream'] extends false
   ? (call: EtcdCall, request: RequestOf<D>) => ResponseOf<D> | Promise<ResponseOf<D> | Encoded>
   : (

@@ -51,7 +51,7 @@ export class HistoryHold {
     else call.signal.addEventListener('abort', this.end);
   }
 
-  /** Call before a page is sent. Waits for memory or for the primary do not end a hold. */
+  /** Call before a page is sent. Waits for memory or for the primary do not release a hold. */
   awaitClient(): void {
     this.leftMs = UNREAD_MS;
   }

@@ -6,7 +6,7 @@ const LOOK_MS = 20;
 const lastWaiting = new WeakMap<object, Promise<void>>();
 
 /**
- * Resolves when `take` has succeeded, or the call has ended. The calls of a connection wait in the
+ * Resolves when `take` has succeeded, or the call has closed. The calls of a connection wait in the
  * order of their arrival, and only the first one tries, because there may be thousands.
  */
 export function untilTaken(

@@ -112,7 +112,7 @@ export class ServedStore {
       inbound.submit([operation], [0], { answer: (_, result) => resolve(result) }, false),
     );
     this.revision = Math.max(this.revision, ordered?.revision ?? 0);
-    // Ending the watches of a busy cluster would add the load of their clients' new lists.
+    // Cancelling the watches of a busy cluster would add the load of their clients' new lists.
     const isServed = code === Code.Ok || code === Code.Overloaded || code === Code.Damaged;
     return isServed && this.takesWrites;
   }

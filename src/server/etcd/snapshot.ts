@@ -64,7 +64,7 @@ export async function sendSnapshot(call: EtcdCall, send: Send<SnapshotResponse>)
     records += keys.length;
     await write({ keys: keys.map((key) => ({ version: versionToWire(key), present: true })) });
   }
-  // The keys of a lease that has ended since the revision are deleted at the end of a restore.
+  // The keys of a lease that has expired since the revision are deleted at the end of a restore.
   for await (const leases of batchesOf(leasesOf(ask), () => 0)) {
     const unknown = { owner: '', endsWithKeys: false };
     await write({

@@ -24,7 +24,7 @@ const NAMESPACE_MS = 500;
 export class Gateway {
   /** Numbers the writes that have no idempotency key, so that the gateway can retry them (D4). */
   readonly numbering = new Numbering();
-  /** Takes attempts. The metrics count an operation once, when its last attempt has ended. */
+  /** Takes attempts. The metrics count an operation once, when its last attempt has finished. */
   readonly attempts: OperationSink = {
     alone: false,
     submit: (operations, ids, answers) => this.inbound.submit(operations, ids, answers, false),

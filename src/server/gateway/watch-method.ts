@@ -24,7 +24,7 @@ const LEAST_PROGRESS_MS = 100;
 
 export type WatchCall = StreamCall & { readonly request: WatchRequest };
 
-/** Serves a `Watch` until its call ends. Does not reject. */
+/** Serves a `Watch` until its call closes. Does not reject. */
 export async function serveWatch(gateway: Gateway, call: WatchCall): Promise<void> {
   const { memory, quota } = call;
   const logs = Array.from(gateway.view?.logs.values() ?? []);
@@ -94,8 +94,8 @@ async function stream(connection: GatewayCall, call: WatchCall): Promise<void> {
 }
 
 /**
- * Returns why a watch must end in the present view. The core refuses its open operations, too, but
- * a watch whose client is slow has none, and still has changes to deliver (S2).
+ * Returns why a watch must close in the present view. The core refuses its open operations, too,
+ * but a watch whose client is slow has none, and still has changes to deliver (S2).
  */
 function objectionTo({ views, last }: GatewayCall, { number, name }: Namespace): KvsError | null {
   const view = views.view!;

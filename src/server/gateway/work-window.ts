@@ -25,7 +25,9 @@ const FIRST_BYTES = WINDOW_BYTES / 4;
 const DECAY = 3 / 4;
 /** Interval at which a window with waiting operations is checked, ms. */
 const LOOK_MS = 20;
-/** Operations stop counting if none has ended for this time, ms: they wait for a key or a log. */
+/**
+ * Operations stop counting if none has finished for this time, ms: they wait for a key or a log.
+ */
 export const STALL_MS = 500;
 /** From this delay on operations are taken to queue; and the longest wait that follows, ms. */
 export const QUEUED_MS = { least: 100, most: 1000 } as const;
@@ -60,7 +62,7 @@ const loads = new Map<string, { bytes: number; delayMs: number }>();
  */
 export function windowFor(connection: Connection, { kind, ordered }: Operation): WorkWindow {
   const isRange = ordered?.type === 'read' && onlyKeyOf(ordered.range) === null;
-  // A hold of the history would end if its renewal waited for a slow client, as large reads do.
+  // A hold of the history would expire if its renewal waited for a slow client, as large reads do.
   const isHeld = ordered?.type === 'read' && isHold(ordered.options);
   const name = isRange ? 'range' : isHeld ? 'hold' : (ordered?.type ?? kind);
   let own = windows.get(connection);
@@ -86,7 +88,7 @@ export class WorkWindow {
   private isLarge = false;
   /** Admissions of earlier rounds do not count any more. */
   private round = 0;
-  /** When an operation last began or ended. */
+  /** When an operation last began or finished. */
   private movedMs = 0;
   private readonly waiting = new Set<Waiting>();
   private timer: Timer | null = null;

@@ -67,7 +67,7 @@ export class SlowOperations {
     private readonly log: Logger,
   ) {}
 
-  /** `source`: the server whose message ended the request; this one for a flush; 0: neither. */
+  /** `source`: the server whose message completed the request; this one for a flush; 0: neither. */
   add(request: ServedRequest, now: number, source: Ordinal): void {
     const ms = now - request.arrivedMs;
     const { present, unlogged } = this;
@@ -144,7 +144,7 @@ export class SlowOperations {
     return awaited === 'store' ? STORE : OTHER_LOGS;
   }
 
-  /** Returns the step of a request that was not sampled: the one that ended last. */
+  /** Returns the step of a request that was not sampled: the one that finished last. */
   private lastStepOf({ operation, forwardedTo }: ServedRequest, source: Ordinal): string {
     if (forwardedTo !== 0) return this.forwarded(forwardedTo);
     return source !== 0 && isWrite(operation) ? this.replica(source) : 'executing the operation';

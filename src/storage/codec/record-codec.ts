@@ -47,7 +47,7 @@ export interface RecordHead {
   readonly sequence: Sequence;
   /** Sequence of the last entry; for other records equal to `sequence`. */
   readonly last: Sequence;
-  /** Logs that ended with this record. */
+  /** Logs that were split or merged by this record. */
   readonly former: readonly LogId[];
 }
 

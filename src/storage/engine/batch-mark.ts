@@ -16,7 +16,7 @@ const DAMAGED_TABLE = Number.MAX_SAFE_INTEGER;
  * that lost its last batches looks like one that crashed earlier, so only this shows the loss.
  */
 export class BatchMark {
-  /** End of the last write. */
+  /** Resolves when the last write has finished. */
   private written: Promise<void> = Promise.resolve();
 
   private constructor(

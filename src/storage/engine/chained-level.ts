@@ -31,13 +31,13 @@ interface PatchedOptions {
  * 5. No batch is written after a loss was found. So every later start finds it again.
  */
 export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
-  /** Grows when the write of a batch begins, and when it ends. */
+  /** Grows when the write of a batch begins, and when it finishes. */
   writeCount = 0;
   /** Number of tables in level 0 at the last `countNewTables`, which follows each batch. */
   newTables = 0;
   /** Number of the last batch. */
   private number = 0;
-  /** End of the last batch. Stays rejected after a failure. */
+  /** Resolves when the last batch has finished. Stays rejected after a failure. */
   private last: Promise<void> = Promise.resolve();
 
   constructor(

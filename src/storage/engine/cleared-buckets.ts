@@ -37,7 +37,7 @@ export class ClearedBuckets {
   private after = ALL_RECORDS.gte;
   private isAwake = false;
   private timer: NodeJS.Timeout | null = null;
-  /** End of the last step. */
+  /** Resolves when the last step has finished. */
   private last: Promise<void> = Promise.resolve();
   private stopped = false;
 

@@ -111,7 +111,7 @@ async function compactionBytes(database: Database): Promise<number> {
  * `writtenBytes`: at least the size of the rows that it got since it was opened.
  *
  * Two compactions count, because the tables that one has replaced may stay until the next has
- * ended: see `removeReplacedTables`. Only one of the two can be a large one of level 0, because
+ * finished: see `removeReplacedTables`. Only one of the two can be a large one of level 0, because
  * that leaves level 1 too large, which is then compacted first.
  */
 export function growthBytes(database: Database, comingBytes: number, writtenBytes: number): number {
@@ -125,8 +125,9 @@ export function growthBytes(database: Database, comingBytes: number, writtenByte
 }
 
 /**
- * Deletes the tables that a compaction has replaced. If a scan was reading at its end, LevelDB
- * keeps them until the next flush or compaction has ended, and a compaction may need their space.
+ * Deletes the tables that a compaction has replaced. If a scan was reading when it finished,
+ * LevelDB keeps them until the next flush or compaction has finished, and a compaction may need
+ * their space.
  */
 export async function removeReplacedTables(database: Database): Promise<void> {
   const { location } = database;

@@ -55,7 +55,7 @@ export class Housekeeping {
   /** End of the last pause that was given out, monotonic ms. */
   private pausedUntilMs = 0;
 
-  /** `disk`: the passes hurry while it is short of space, because their end frees some. */
+  /** `disk`: the passes hurry while it is short of space, because finishing them frees some. */
   constructor(private readonly disk: { readonly isShort: boolean }) {}
 
   /** A pause begins when those of the other tasks end. */

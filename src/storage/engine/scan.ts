@@ -88,7 +88,7 @@ export class Merge {
     this.isRead = this.iterator === null;
   }
 
-  /** True if the merge has ended early, because the source lacks later writes. */
+  /** True if the merge has stopped early, because the source lacks later writes. */
   get isCut(): boolean {
     const { writes, isCut } = this.source.newer;
     return isCut && this.nextWrite === writes.length;
@@ -164,7 +164,7 @@ export class Merge {
     return true;
   }
 
-  /** Reads the rows for about `records` records. Resolves to false if the merge has ended. */
+  /** Reads the rows for about `records` records. Resolves to false if the merge has finished. */
   async read(records: number): Promise<boolean> {
     this.fetched.clear();
     if (this.lacksValue) return this.fetchValues(records);

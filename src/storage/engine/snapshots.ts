@@ -39,7 +39,7 @@ interface Part {
   readonly releaseFiles: () => void;
 }
 
-/** A kept snapshot. Its parts close when it is given up and its last reader has ended. */
+/** A kept snapshot. Its parts close when it is given up and its last reader has finished. */
 class Snapshot {
   readonly parts: Part[] = [];
   /** Size of the writes that the parts hold in memory. */

@@ -34,7 +34,7 @@ export class TableCheck {
     private readonly onCorrected: (path: string) => void = () => undefined,
   ) {}
 
-  /** True if the last call of `next` has ended a round. */
+  /** True if the last call of `next` has finished a round. */
   get isRoundOver(): boolean {
     return this.round.length === 0;
   }

@@ -53,7 +53,7 @@ export class Tally {
   }
 }
 
-/** The tallies of the passes that have not ended: at most one for each bucket and purpose. */
+/** The tallies of the passes that have not finished: at most one for each bucket and purpose. */
 export class Tallies {
   private readonly byBucket = new Map<BucketId, Map<DigestPurpose, Tally>>();
 
@@ -64,7 +64,7 @@ export class Tallies {
     return all.get(purpose);
   }
 
-  /** Ends a pass. Returns false if the bucket was cleared, or another pass has begun. */
+  /** Finishes a pass. Returns false if the bucket was cleared, or another pass has begun. */
   remove(bucket: BucketId, purpose: DigestPurpose, tally: Tally): boolean {
     const all = this.byBucket.get(bucket);
     if (all?.get(purpose) !== tally) return false;

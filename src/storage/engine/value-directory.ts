@@ -31,7 +31,7 @@ export class ValueDirectory {
     return (await realFiles.list(this.path)).filter((name) => NAME.test(name)).map(Number);
   }
 
-  /** Creates an empty file durably, and ends the one before it. */
+  /** Creates an empty file durably, and closes the one before it. */
   async create(file: number): Promise<void> {
     await this.seal();
     this.last = await realFiles.open(this.pathOf(file), 'wx+');

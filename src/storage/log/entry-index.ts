@@ -106,7 +106,7 @@ export class EntryIndex {
     return found.find((places) => places !== null && places.length > 0) ?? null;
   }
 
-  /** Keeps the entries of a log that ends here apart, and empties its index. */
+  /** Keeps the entries of a log that is closed here apart, and empties its index. */
   private retire(log: OwnerId): void {
     const index = this.bucket(log);
     if (index.starts.length > 0 || index.older !== null) {
@@ -134,7 +134,7 @@ export class EntryIndex {
     }
   }
 
-  /** Removes the logs that have ended and have no entries. `adopt` must not follow. */
+  /** Removes the logs that are closed and have no entries. `adopt` must not follow. */
   forgetEnded(): void {
     for (const [log, { first, replaced }] of this.buckets) {
       if (first === null && replaced === null) this.buckets.delete(log);

@@ -87,8 +87,9 @@ const WINDOW_BYTES = 1024 * 1024;
 
 /**
  * Opens the segments of a log in order, fills `index` from the record at `from` on, and finds the
- * end. Does not read records before `from`: see `scanOlder`. Cuts a torn tail off the last segment.
- * Throws StorageError DAMAGED and changes nothing if anything else is not as it was written (D7).
+ * end. Does not read records before `from`: see `scanOlder`. Truncates a torn tail of the last
+ * segment. Throws StorageError DAMAGED and changes nothing if anything else is not as it was
+ * written (D7).
  */
 export async function openSegments(
   files: LogFiles,

@@ -31,7 +31,7 @@ export class Candidates {
 
   constructor(
     addresses: readonly string[],
-    /** Called when a lookup has ended, or addresses were learned. */
+    /** Called when a lookup has finished, or addresses were learned. */
     private readonly onChange: () => void,
     private readonly resolve: Resolve = resolveName,
   ) {

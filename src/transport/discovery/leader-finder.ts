@@ -26,7 +26,7 @@ export interface FinderOptions extends ProberOptions {
   readonly serverId?: () => string;
 }
 
-/** Whose answer ends a search: that of the active view leader, also relayed, or any. */
+/** Whose answer completes a search: that of the active view leader, also relayed, or any. */
 export type Wanted = 'active' | 'relayed' | 'any';
 
 /** Looks out for the successor of a view leader. */
@@ -252,7 +252,7 @@ export class LeaderFinder {
     this.prober.close();
   }
 
-  /** Judges a peer whose probe has just ended. */
+  /** Judges a peer whose probe has just finished. */
   private worthOf(peer: Peer, wanted: Wanted): 'best' | 'usable' | 'none' {
     const { answer, failure } = peer;
     // The call itself reports the reason of a failure that waiting does not change.

@@ -60,7 +60,7 @@ export class Prober {
   /** True if the view leaders share a store, so that another one may take over. */
   isShared = false;
   isClosed = false;
-  /** Receive each peer whose probe has ended; null if the candidates changed, and at `close`. */
+  /** Receive each peer whose probe has finished; null if the candidates changed, and at `close`. */
   readonly listeners = new Set<(peer: Peer | null) => void>();
   private readonly peers = new Map<string, Peer>();
   private readonly connections = new Set<Channel>();

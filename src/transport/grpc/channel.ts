@@ -43,13 +43,13 @@ export interface CallOptions {
  */
 export interface CallCallbacks<Response> {
   onMessage(message: Response): void;
-  /** Called once, at last. Null: the server has ended the call with OK. */
+  /** Called once, at last. Null: the server has closed the call with OK. */
   onEnd(error: CallError | null): void;
 }
 
-/** A call that its caller can end. */
+/** A call that its caller can cancel. */
 export interface Cancellable {
-  /** Ends the call with the status CANCELLED. */
+  /** Cancels the call with the status CANCELLED. */
   cancel(why?: string): void;
 }
 
@@ -57,7 +57,7 @@ export interface Cancellable {
 export interface Call<Request> extends Cancellable {
   /** Sends a message. `written` is called when the system has taken it, unless the call is over. */
   write(request: Request, written?: () => void): void;
-  /** Ends the requests. */
+  /** Closes the requests. */
   end(): void;
 }
 
@@ -75,7 +75,7 @@ export interface ChannelOptions {
  * use `GrpcJsChannel`, and the library uses `LibraryChannel` (docs/decisions/0019).
  */
 export abstract class Channel {
-  /** True when the server has answered, until the connection ends. */
+  /** True when the server has answered, until the connection closes. */
   isReady = false;
   /** Why the channel takes no more calls; '' while it does. */
   protected problem = '';
@@ -123,18 +123,18 @@ export abstract class Channel {
     return call;
   }
 
-  /** Closes the channel when its calls have ended, and then calls `done`. */
+  /** Closes the channel when its calls have finished, and then calls `done`. */
   retire(done: () => void): void {
     this.onUnused = done;
     this.closeIfUnused();
   }
 
-  /** Undoes `retire`. Call it while a call is open, or when that ends. */
+  /** Undoes `retire`. Call it while a call is open, or when that finishes. */
   keep(): void {
     this.onUnused = null;
   }
 
-  /** Ends all calls, and also an attempt to connect. */
+  /** Cancels all calls, and also an attempt to connect. */
   abstract close(why?: string): void;
 
   /** True if no call is open. */

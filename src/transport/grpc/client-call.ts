@@ -20,7 +20,7 @@ import { endIn, requestBlock } from './request-fields.js';
 import { Pinger, type PingTimes, WANTS_SIGNS } from './signs-of-life.js';
 
 const EMPTY = Buffer.alloc(0);
-/** Time that a server has to end a stream after the client has ended it. */
+/** Time that a server has to close a stream after the client has closed it. */
 const LINGER_MS = 5000;
 
 /** How long to wait for a server. */
@@ -59,7 +59,7 @@ export class ClientCall extends EventEmitter {
   private readonly reader: MessageReader;
   /** True if no process listens at the address, or a firewall rejects connections. */
   isRefused = false;
-  /** True if the call ended because the server did not answer in time. */
+  /** True if the call failed because the server did not answer in time. */
   hasTimedOut = false;
   /** See `PingerCallbacks`. */
   isPolled: () => boolean = () => false;
@@ -163,7 +163,7 @@ export class ClientCall extends EventEmitter {
     return this.socket instanceof TLSSocket && Boolean(this.socket.authorizationError);
   }
 
-  /** When the server's first certificate ends, ms since 1970; null if it has none. */
+  /** When the server's first certificate expires, ms since 1970; null if it has none. */
   get certificateEndsMs(): number | null {
     const { socket } = this;
     if (!(socket instanceof TLSSocket)) return null;
@@ -186,14 +186,14 @@ export class ClientCall extends EventEmitter {
     return this.stream.write(withHeadroom(messages, HEAD_BYTES, headroom), written ?? ignore);
   }
 
-  /** Ends the client's side; the server then ends the stream. */
+  /** Closes the client's side; the server then closes the stream. */
   end(): void {
     this.isEnded = true;
     this.stream.end(EMPTY);
     clock.setTimeout(() => this.socket.destroy(), LINGER_MS).unref();
   }
 
-  /** Ends the call now, without an event. */
+  /** Cancels the call now, without an event. */
   cancel(): void {
     this.isOver = true;
     clock.clear(this.headTimer);

@@ -32,7 +32,7 @@ const FRAME_HEAD_BYTES = 9;
  * one window of data, and must arrive within `ANSWER_MS`.
  */
 const WINDOW_BYTES = 512 * 1024;
-/** Statuses that grpc-js gives to the calls of a connection that ends. */
+/** Statuses that grpc-js gives to the calls of a connection that closes. */
 const CUT: ReadonlySet<number> = new Set([STATUS.UNAVAILABLE, STATUS.INTERNAL, STATUS.CANCELLED]);
 
 export interface GrpcJsOptions extends ChannelOptions {
@@ -50,12 +50,12 @@ export interface PausableCall<Request> extends Call<Request> {
 
 /** A channel on grpc-js. Open calls keep the process alive. With `pingMs: Infinity`, no pings. */
 export class GrpcJsChannel extends Channel {
-  /** The error of the socket that has ended the channel, which has a `code`. */
+  /** The error of the socket that has closed the channel, which has a `code`. */
   socketError: Error | null = null;
   private readonly client: Client;
   private readonly credentials: Credentials;
   private readonly sockets = new AbortController();
-  /** Each ends an open call. */
+  /** Each cancels an open call. */
   private readonly calls = new Set<(status: number, why: string) => void>();
   private wasReady = false;
 
@@ -180,7 +180,9 @@ export class GrpcJsChannel extends Channel {
     return this.calls.size === 0;
   }
 
-  /** Returns `socket`, whose end explains the failure of calls better than grpc-js does. */
+  /**
+   * Returns `socket`, whose close reason explains the failure of calls better than grpc-js does.
+   */
   private watchSocket(socket: Socket): Socket {
     const onEnd = (why: string): void => {
       // A port with TLS answers with an alert, which is shorter than a frame, or with nothing.
@@ -217,7 +219,9 @@ export class GrpcJsChannel extends Channel {
     this.client.makeUnaryRequest('/', Buffer.from, String, '', done);
   }
 
-  /** A server that stops still answers open calls. grpc-js ends them when its next ping is due. */
+  /**
+   * A server that stops still answers open calls. grpc-js cancels them when its next ping is due.
+   */
   private refuseCalls(why: string): void {
     this.problem ||= why;
     this.isReady = false;

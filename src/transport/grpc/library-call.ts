@@ -214,7 +214,7 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
     clock.clear(this.acceptTimer);
     this.pinger?.stop();
     this.reader?.stop();
-    // The stream is closed when both sides have ended.
+    // The stream is closed when both sides have finished.
     if (this.isEnded && this.stream?.isRead === true) this.stream.finish();
     else this.stream?.reset(Reason.Cancel);
     clock.setImmediate(() => this.callbacks.onEnd(end.status === STATUS.OK ? null : end));

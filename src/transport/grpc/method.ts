@@ -31,7 +31,7 @@ export function senderOf(call: unknown): Identity {
   return (call as { readonly sender: Identity }).sender;
 }
 
-/** How a stream ended. `code` is OK if no error occurred. */
+/** How a stream closed. `code` is OK if no error occurred. */
 export interface Ended {
   readonly code: status;
   readonly details: string;

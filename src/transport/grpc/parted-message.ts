@@ -13,7 +13,7 @@ const SLICE_BYTES = 256 * 1024;
  *
  * The next part is requested when the system has taken the previous one. Parts are not changed, and
  * their producer counts their memory. If it throws an error with a gRPC `code` and `details`, the
- * call ends with that status.
+ * call fails with that status.
  */
 export class PartedMessage {
   constructor(
@@ -29,7 +29,7 @@ export interface PartsCallbacks {
 }
 
 /**
- * Sends the message. Resolves to null, or to the status with which the call must end. In that case
+ * Sends the message. Resolves to null, or to the status with which the call must fail. In that case
  * the client has not received the last byte, so it cannot take a part for the whole message.
  */
 export async function sendParts(
@@ -51,7 +51,7 @@ export async function sendParts(
   try {
     writePrefix(prefix, 0, bytes);
     let left = bytes;
-    // It is sent when the parts have ended without an error.
+    // It is sent when the parts have finished without an error.
     let last: Uint8Array = new Uint8Array(0);
     for await (const part of parts) {
       left -= part.length;

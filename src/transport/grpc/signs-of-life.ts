@@ -100,7 +100,7 @@ export class Pinger {
     return this.openPings > 0 || now - this.queuedPongMs < pingMs;
   }
 
-  /** Sends a ping unless one is open. The call ends if the server stays silent. */
+  /** Sends a ping unless one is open. The call fails if the server stays silent. */
   ping(): void {
     this.expectLife();
     if (this.openPings === 0) this.send();

@@ -54,7 +54,7 @@ function queuedBytes({ message }: Queued): number {
 
 /**
  * The server's end of a streaming call. For its handler it looks like a call of grpc-js: `data` and
- * `end` come from the client, an emitted `error` with code and details ends the call, and
+ * `end` come from the client, an emitted `error` with code and details closes the call, and
  * `cancelled` means that the client is gone.
  */
 export class StreamCall extends EventEmitter implements StreamOwner {
@@ -118,7 +118,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     return this.stream.memory;
   }
 
-  /** True when the call has ended, by either side. */
+  /** True when the call has been closed, by either side. */
   get cancelled(): boolean {
     return this.isOver;
   }
@@ -240,7 +240,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     this.hasHead = true;
   }
 
-  /** Ends the call with status OK after everything that was written. */
+  /** Closes the call with status OK after everything that was written. */
   end(): void {
     if (this.isOver) return;
     if (this.queued !== null) {
@@ -312,7 +312,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     this.mayContinue();
   }
 
-  /** Returns false if the call is over. Ends it if its sender is not accepted any more. */
+  /** Returns false if the call is over. Closes it if its sender is not accepted any more. */
   private mayContinue(): boolean {
     const refusal = this.isOver ? null : this.method.refusal(this.sender);
     // Not the status of the refusal, which would mean that nothing of the call had an effect.
@@ -418,7 +418,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     });
   }
 
-  /** Counts the only request of the call. Ends the call and returns false if it is too large. */
+  /** Counts the only request of the call. Closes the call and returns false if it is too large. */
   private mayKeep(bytes: number): boolean {
     if (bytes <= KEPT_REQUEST_BYTES) return true;
     const isWatch = this.method.definition.path === KeyValueServiceService.watch.path;

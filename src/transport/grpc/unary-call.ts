@@ -44,7 +44,7 @@ export class UnaryCall implements StreamOwner {
   private size = 0;
   private isServed = false;
   private hasHead = false;
-  /** True once `answerInParts` was called. It ends the call, whatever the handler returns. */
+  /** True once `answerInParts` was called. It finishes the call, whatever the handler returns. */
   private isParted = false;
   /** Runs while the client has used up its quota. */
   private waiting: NodeJS.Timeout | null = null;
@@ -103,7 +103,7 @@ export class UnaryCall implements StreamOwner {
   onGone(): void {
     this.cancelled = true;
     this.onCancelled?.();
-    // An operation that has begun is carried out, and its end finishes the stream.
+    // An operation that has begun is carried out, and its completion finishes the stream.
     if (!this.isServed || this.waiting !== null) {
       this.giveBack();
       this.stream.finish();
@@ -216,7 +216,7 @@ export class UnaryCall implements StreamOwner {
         } else if (error === null) this.answer(value);
         else this.refuse(error);
       });
-      // A fault in one call must not end the process (R1).
+      // A fault in one call must not crash the process (R1).
       if (handled instanceof Promise) {
         handled.catch((error: unknown) => {
           if (!isOver) this.fail('the request cannot be carried out', error);
@@ -228,7 +228,7 @@ export class UnaryCall implements StreamOwner {
     }
   }
 
-  /** Answers the call. `written` is called when it has ended, with or without success. */
+  /** Answers the call. `written` is called when it has finished, with or without success. */
   async answerInParts(message: PartedMessage, written: OnWritten): Promise<void> {
     const { stream, method, sender } = this;
     const beforeWrite = (bytes: number): void => {

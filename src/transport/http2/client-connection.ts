@@ -104,7 +104,7 @@ export class ClientConnection extends Http2Connection {
     const owner = type === FrameType.ResetStream ? this.ownerOf(id) : undefined;
     if (owner !== undefined && payload.readUInt32BE() === Reason.Refused) owner.onRefused?.();
     super.frame(type, flags, id, payload);
-    // `Stream.lose` does not notify an owner that has ended its side and waits for the window.
+    // `Stream.lose` does not notify an owner that has closed its side and waits for the window.
     owner?.onGone('the peer reset the stream');
   }
 

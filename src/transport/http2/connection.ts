@@ -32,14 +32,14 @@ const SENDING_BYTES = 1024 * 1024;
 const BACK_PRESSURE_BYTES = 4 * SENDING_BYTES;
 /** The peer's window of the connection is opened again after this number of bytes. */
 const CREDIT_BYTES = 256 * 1024;
-/** Time that a peer has to read why its connection ends. */
+/** Time that a peer has to read why its connection closes. */
 const LINGER_MS = 1000;
 /** One connection is read for at most 5 ms at once; the clock is read every 4 frames. */
 const SLICE_MS = 5;
 const STEPS = 4;
-/** Number of streams of a closed connection that end in one step. */
+/** Number of streams of a closed connection that are closed in one step. */
 const LOST_AT_ONCE = 64;
-/** Number of ended streams that are remembered, to distinguish a late frame from a wrong one. */
+/** Number of closed streams that are remembered, to distinguish a late frame from a wrong one. */
 const ENDED = 64;
 /** Sets the size of the header table to 0 (RFC 7541, §6.3), because our blocks do not use it. */
 const NO_TABLE = Buffer.of(0x20);
@@ -53,7 +53,7 @@ const UNREAD = new ConnectionError(
  * One end of an HTTP/2 connection (RFC 9113): frames, settings, flow control and streams. Small
  * frames of one turn of the event loop leave together.
  *
- * An error that the standard defines ends the stream or the connection with its code. No other
+ * An error that the standard defines closes the stream or the connection with its code. No other
  * connection is affected, whatever arrives (promise R1).
  */
 export abstract class Http2Connection implements FrameSink {
@@ -86,7 +86,7 @@ export abstract class Http2Connection implements FrameSink {
   protected isDirect = false;
   /** The stream of the DATA frame that is being read; null if its content is dropped. */
   private current: Stream | null = null;
-  /** The streams that ended last: twice their number, plus one if the peer had ended them. */
+  /** The streams that closed last: twice their number, plus one if the peer had closed them. */
   private readonly ended = new Uint32Array(ENDED);
   private endedAt = 0;
   private isBackPressured = false;
@@ -176,7 +176,7 @@ export abstract class Http2Connection implements FrameSink {
   protected onForgotten(): void {}
   protected onClosed(_why: string): void {}
 
-  /** Runs the handler of a socket event. An exception ends this connection only. */
+  /** Runs the handler of a socket event. An exception closes this connection only. */
   protected guard(run: () => void): void {
     if (this.isOver) return;
     try {
@@ -190,14 +190,14 @@ export abstract class Http2Connection implements FrameSink {
     }
   }
 
-  /** Ends the connection at once. */
+  /** Closes the connection at once. */
   close(why: string): void {
     if (this.isOver) return;
     this.end(why);
     this.socket.destroy();
   }
 
-  /** Sends the peer the reason of an error and ends the connection (§5.4.1). */
+  /** Sends the peer the reason of an error and closes the connection (§5.4.1). */
   protected fail({ reason, message }: ConnectionError): void {
     // Sending the reason can fail again if the peer does not read.
     if (this.isFailing) return;
@@ -363,7 +363,7 @@ export abstract class Http2Connection implements FrameSink {
     this.blocked.delete(stream);
   }
 
-  /** Called when our side of the stream has ended. */
+  /** Called when our side of the stream has closed. */
   abstract onEnded(stream: Stream): void;
 
   forget(stream: Stream): void {
@@ -497,7 +497,7 @@ export abstract class Http2Connection implements FrameSink {
     stream.lose('the peer violated the HTTP/2 protocol');
   }
 
-  /** Handles a frame of a stream that the peer has already ended or reset. */
+  /** Handles a frame of a stream that the peer has already closed or reset. */
   protected refuseLate(stream: Stream): void {
     if (stream.isReset) throw lateFrame(stream.id);
     this.resetStream(stream, Reason.StreamClosed);
@@ -509,13 +509,13 @@ export abstract class Http2Connection implements FrameSink {
     throw new ConnectionError(Reason.Protocol, `a frame of stream ${id}, which was not opened`);
   }
 
-  /** DATA of a closed stream is dropped, unless the peer had ended the stream before. */
+  /** DATA of a closed stream is dropped, unless the peer had closed the stream before. */
   protected checkEnded(id: number): void {
     this.checkBegun(id);
     if (this.ended.includes(id * 2 + 1)) throw lateFrame(id);
   }
 
-  /** True if we ended the stream, so the peer may not have received that yet. */
+  /** True if we closed the stream, so the peer may not have received that yet. */
   protected wasLeft(id: number): boolean {
     return this.ended.includes(id * 2);
   }

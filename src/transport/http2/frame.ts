@@ -18,7 +18,7 @@ export const FrameType = {
 
 export const Flag = { Ack: 1, EndStream: 1, EndHeaders: 4, Padded: 8, Priority: 0x20 } as const;
 
-/** Why a stream or a connection ends (§7). */
+/** Why a stream or a connection closes (§7). */
 export const Reason = {
   None: 0,
   Protocol: 1,
@@ -32,7 +32,7 @@ export const Reason = {
   Calm: 11,
 } as const;
 
-/** The peer broke a rule, and the connection must end (§5.4.1). */
+/** The peer broke a rule, and the connection must close (§5.4.1). */
 export class ConnectionError extends Error {
   override readonly name = 'ConnectionError';
 

@@ -66,7 +66,7 @@ export class Memory {
 
   constructor(readonly bytes = bytesHere()) {}
 
-  /** `onStuck` must end the connection, which calls `leave` when it is closed. */
+  /** `onStuck` must close the connection, which calls `leave` when it is closed. */
   share(onStuck: () => void): MemoryShare {
     const share = new MemoryShare(this, onStuck);
     this.shares.add(share);
@@ -84,7 +84,7 @@ export class Memory {
     return account;
   }
 
-  /** Ends connections that do not give back their memory. */
+  /** Closes connections that do not give back their memory. */
   relieve(): void {
     const now = clock.now();
     if (now - this.lookedMs < LOOK_MS) return;
@@ -178,7 +178,7 @@ export class MemoryShare {
   }
 
   /**
-   * Takes `bytes` if there is room for them. `isBegun`: a refusal would end a stream, and the
+   * Takes `bytes` if there is room for them. `isBegun`: a refusal would close a stream, and the
    * outcome of all operations under way there would be unknown.
    */
   take(bytes: number, isBegun = false): boolean {
@@ -191,7 +191,7 @@ export class MemoryShare {
   }
 
   /**
-   * Takes `bytes` for a message that arrives in pieces; a refusal ends its stream. Such messages
+   * Takes `bytes` for a message that arrives in pieces; a refusal closes its stream. Such messages
    * have a reserve, because the equal parts of late connections can exceed `BEGUN_FACTOR`.
    */
   takeArriving(bytes: number): boolean {

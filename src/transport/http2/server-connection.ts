@@ -34,7 +34,7 @@ interface Allowance {
 }
 
 const SHARED: Allowance = {
-  // Each call counts its memory until its work has ended, also after a reset, and is refused if
+  // Each call counts its memory until its work has finished, also after a reset, and is refused if
   // there is none. At a limit of their number, clients would wait without an error.
   streams: 2 ** 31 - 1,
   windowBytes: 256 * 1024,
@@ -68,7 +68,7 @@ const HELLO = { shared: helloOf(SHARED), direct: helloOf(DIRECT) } as const;
 
 /** A silent client is sent a PING after `askMs` and must answer within `answerMs`. */
 const PATIENCE = { askMs: 10_000, answerMs: 5000 } as const;
-/** A client that does not close a connection after the server has ended it is cut off, ms. */
+/** A client that does not close a connection after the server has shut it down is cut off, ms. */
 const LINGER_MS = 1000;
 const EMPTY = Buffer.alloc(0);
 
@@ -93,7 +93,7 @@ export class ServerConnection extends Http2Connection {
     this.askWhenSilent();
   }
 
-  /** Accepts no more requests. The connection ends when the open ones are answered. */
+  /** Accepts no more requests. The connection closes when the open ones are answered. */
   drain(): void {
     if (this.isDraining || this.isOver) return;
     this.isDraining = true;
@@ -102,7 +102,7 @@ export class ServerConnection extends Http2Connection {
     this.endWhenIdle();
   }
 
-  /** Ends requests that did not arrive completely in time. */
+  /** Aborts requests that did not arrive completely in time. */
   endOverdue(now: number): void {
     for (const { owner } of this.streams.values()) owner?.onTime?.(now);
   }

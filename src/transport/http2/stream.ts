@@ -26,7 +26,7 @@ export interface StreamOwner {
   onCapacity?(): void;
   /** Called every few seconds. */
   onTime?(now: number): void;
-  /** The server is about to stop: a request without an end of its own should end now. */
+  /** The server is about to stop: a request that never finishes by itself should close now. */
   onDrain?(): void;
 }
 
@@ -79,7 +79,7 @@ interface Carrier {
 /** One stream of a connection: its states (RFC 9113, §5.1) and its flow control (§6.9). */
 export class Stream {
   owner: StreamOwner | null = null;
-  /** True if the peer ended its side or reset the stream, so nothing more may arrive. */
+  /** True if the peer closed its side or reset the stream, so nothing more may arrive. */
   isRead = false;
   /** True if either end reset the stream, so nothing more may be sent. */
   isReset = false;
@@ -93,7 +93,7 @@ export class Stream {
   private waiting: Waiting[] = [];
   /** Index of the next frame in `waiting`. */
   private next = 0;
-  /** Field block that ends our side when all is written; empty if only the end is sent. */
+  /** Field block that closes our side when all is written; empty if only the end is sent. */
   private trailers: Buffer | null = null;
   private isEnded = false;
 
@@ -143,14 +143,14 @@ export class Stream {
     this.flush();
   }
 
-  /** Ends our side after everything that was written; `trailers`: encoded fields, or empty. */
+  /** Closes our side after everything that was written; `trailers`: encoded fields, or empty. */
   end(trailers: Buffer): void {
     this.trailers = trailers;
     if (this.isReset) this.finish();
     else this.flush();
   }
 
-  /** Ends the stream at once, in both directions. */
+  /** Closes the stream at once, in both directions. */
   reset(reason: number): void {
     if (!this.isReset) this.connection.writeFrame(resetFrame(this.id, reason));
     this.finish();
@@ -226,7 +226,7 @@ export class Stream {
     connection.onEnded(this);
   }
 
-  /** Marks the stream as lost. The owner must still call `finish` or end the stream. */
+  /** Marks the stream as lost. The owner must still call `finish` or close the stream. */
   lose(why: string): void {
     if (this.isReset) return;
     this.isReset = true;
@@ -235,7 +235,7 @@ export class Stream {
     else this.finish();
   }
 
-  /** Ends the stream, and the connection forgets it. */
+  /** Closes the stream, and the connection forgets it. */
   finish(): void {
     this.isReset = true;
     this.dropWaiting();

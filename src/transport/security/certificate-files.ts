@@ -46,7 +46,7 @@ export class CertificateFiles {
   private said = '';
   /** Subject of the certificate in use; '' if there is none. */
   private subject = '';
-  /** When certificates of other processes end, by the files of that version; 0: not accepted. */
+  /** When certificates of other processes expire, by the files of that version; 0: not accepted. */
   private readonly accepted = new WeakMap<
     Chain,
     { readonly version: number; readonly endsMs: number }
@@ -114,7 +114,7 @@ export class CertificateFiles {
     return now < endsMs;
   }
 
-  /** When the first certificate in use of each file ends. */
+  /** When the first certificate in use of each file expires. */
   get validity(): readonly Validity[] {
     this.look();
     return this.ends;

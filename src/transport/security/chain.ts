@@ -41,7 +41,7 @@ export function pathToRoot([first, ...others]: Chain, trusted: Chain): Chain | n
   return search(first, [...trusted, ...between]);
 }
 
-/** Returns when the first of the certificates ends, ms since 1970. */
+/** Returns when the first of the certificates expires, ms since 1970. */
 export function endOf(chain: Chain): number {
   return Math.min(...chain.map(({ validTo }) => Date.parse(validTo)));
 }

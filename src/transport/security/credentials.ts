@@ -135,7 +135,7 @@ export class TlsCredentials implements Credentials {
     return socket.once('secureConnect', () => this.watch(socket));
   }
 
-  /** Closes the connection when the certificate of its server ends, or its CA is retired. */
+  /** Closes the connection when the certificate of its server expires, or its CA is retired. */
   private watch(socket: TLSSocket): void {
     const { open } = this;
     if (socket.destroyed) return;

@@ -39,7 +39,7 @@ export class GivenCertificates {
     return false;
   }
 
-  /** The handshake has checked the chain, so only its end is left to check. */
+  /** The handshake has checked the chain, so only its expiry is left to check. */
   accepts(chain: Chain): boolean {
     return clock.wallMs() < endOf(chain.slice(0, 1));
   }

@@ -96,7 +96,7 @@ export function userOf({ role, name }: Identity): string | null {
 
 /**
  * Returns the identity in the certificate of the connection's client. `isAccepted` returns false
- * when the certificate has ended, or its CA was removed.
+ * when the certificate has expired, or its CA was removed.
  */
 export function identityOfPeer(socket: TLSSocket, isAccepted: (chain: Chain) => boolean): Identity {
   const address = addressOf(socket);

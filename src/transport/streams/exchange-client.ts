@@ -82,7 +82,7 @@ const SPARE_MS = 450;
 export class ExchangeClient {
   /** Number of attempts in a row with which the address led to no server of the cluster. */
   failures = 0;
-  /** When the last of them ended, monotonic ms. */
+  /** When the last of them failed, monotonic ms. */
   failedMs = -Infinity;
   /** When a late operation last succeeded, which shows a queue that moves. Its asker sets this. */
   servedLateMs = -Infinity;

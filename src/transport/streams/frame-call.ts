@@ -9,7 +9,7 @@ export interface FrameCall extends FrameStream {
   on(event: 'data', listener: (frame: Buffer) => void): unknown;
   on(event: 'end' | 'cancelled', listener: () => void): unknown;
   on(event: 'error', listener: (why: Ended) => void): unknown;
-  /** Ends the stream. */
+  /** Closes the stream. */
   emit(event: 'error', why: Ended): boolean;
   /** Sends the head of the answer, which shows the client that the call is accepted. */
   accept?(): void;

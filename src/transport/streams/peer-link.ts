@@ -166,7 +166,7 @@ export interface PeerSink {
   /** Called when a message of the peer is not valid, so its stream is closed. */
   readonly complain?: (from: Ordinal, error: WireError) => void;
   /**
-   * Functions that end the stream of each peer. A new stream ends the old one, whose remaining
+   * Functions that close the stream of each peer. A new stream closes the old one, whose remaining
    * messages may come from a process that died and whose disk has lost their state since.
    */
   readonly streams: Map<Ordinal, () => void>;

@@ -5,7 +5,7 @@ import { type Identity, isForwarded } from '../security/identity.js';
 
 /** Longest time until the quota is looked at again, ms. */
 const LOOK_MS = 60_000;
-/** Time in which a client learns why its connection is refused before the stream ends, ms. */
+/** Time in which a client learns why its connection is refused before the stream closes, ms. */
 const REFUSED_MS = 1000;
 
 /** Applies the limits of a client to one stream of operations. */
@@ -19,7 +19,7 @@ export class Throttle {
     private readonly quota: Quota,
     private readonly sender: Identity,
     private readonly onOff: () => void,
-    /** Ends the stream, because the client has too many connections. */
+    /** Closes the stream, because the client has too many connections. */
     private readonly end: () => void,
   ) {}
 

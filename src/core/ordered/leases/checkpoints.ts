@@ -2,7 +2,9 @@ import type { Environment } from '../../protocol/server-context.js';
 import type { OrderedLog } from '../ordered-log.js';
 import type { LeaseRow } from '../rows.js';
 
-/** Returns the lease with its end by the clock of the log, rounded up. That is rounded, too. */
+/**
+ * Returns the lease with its expiry time on the log's clock, rounded up, as that clock is rounded.
+ */
 export function withCheckpoint(log: OrderedLog, row: LeaseRow, leftMs: number): LeaseRow {
   return { ...row, endMs: log.clockMs + Math.ceil(leftMs) + 1, founded: log.founded };
 }
@@ -12,7 +14,7 @@ export function hasCheckpoint(log: OrderedLog, { endMs, founded }: LeaseRow): bo
   return endMs > 0 && founded >= log.founded;
 }
 
-/** Returns the lease with an end by the wall clock. */
+/** Returns the lease with an expiry time on the wall clock. */
 export function withDeadline(row: LeaseRow, wallMs: number, leftMs = row.ttlMs): LeaseRow {
   return { ...row, endMs: wallMs + Math.ceil(leftMs), hasDeadline: true };
 }

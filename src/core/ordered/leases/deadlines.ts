@@ -7,14 +7,16 @@ const SECTION_KEYS = 256;
 /** A deadline holds its key in memory, so it counts as one more lease for each of these bytes. */
 export const LEASE_BYTES = 256;
 
-/** The end of a lease by the wall clock, or in `OverdueLeases` by the monotonic one. */
+/** The expiry time of a lease by the wall clock, or in `OverdueLeases` by the monotonic one. */
 export interface Deadline {
   readonly lease: LeaseId;
   readonly endMs: number;
   readonly owner: string;
   /** All keys of the lease begin with this; null if it has none. */
   readonly start: Key | null;
-  /** True if the lease holds the key `start` alone. In `KeyExpiry` it also ends with that key. */
+  /**
+   * True if the lease holds the key `start` alone. In `KeyExpiry` it also is removed with that key.
+   */
   readonly isSingle: boolean;
 }
 
@@ -22,7 +24,7 @@ export interface Deadline {
 interface Section {
   readonly start: Key;
   readonly members: Set<Deadline>;
-  /** No member ends earlier. */
+  /** No member expires earlier. */
   dueMs: number;
 }
 
@@ -76,8 +78,8 @@ export class Deadlines {
   }
 
   /**
-   * Yields the deadlines that have passed at `wallMs`, and may end a key of the range; with null,
-   * all that have passed. None may be set or deleted meanwhile.
+   * Yields the deadlines that have passed at `wallMs`, and may expire a key of the range; with
+   * null, all that have passed. None may be set or deleted meanwhile.
    */
   *due(range: KeyRange | null, wallMs: number): Generator<Deadline> {
     const { sections, others } = this;

@@ -19,7 +19,7 @@ const MOST_UNCOMMITTED = 4 * DELETED_AT_ONCE;
 
 /** The leases of the namespace, as far as expiry uses them. */
 interface LeaseCallbacks {
-  /** Begins the end of a lease that may have several keys. Returns false if that has begun. */
+  /** Starts to remove a lease that may have several keys. Returns false if that has begun. */
   beginEnd(deadline: Deadline): boolean;
   awaitEnd(request: number, operation: Operation, lease: LeaseId): void;
 }
@@ -165,7 +165,7 @@ export class KeyExpiry {
     return this.spaces.readSets.isReserved(this.space, 0, () => [only(start!)]);
   }
 
-  /** The same entries remove the leases, which end with their keys. */
+  /** The same entries remove the leases, which live only as long as their keys. */
   private delete(due: readonly Deadline[]): void {
     const { spaces, space } = this;
     // A range tombstone may have deleted some of the keys already.

@@ -24,13 +24,15 @@ import {
 import type { LeaseTables } from './lease-tables.js';
 import type { LeaseTimers, Revoker } from './lease-timers.js';
 
-/** The end of a lease lists at most this many times `deletedAtOnce` keys: see `RangeTombstone`. */
+/**
+ * The removal of a lease lists at most this many times `deletedAtOnce` keys: see `RangeTombstone`.
+ */
 const LISTED = 4;
 /** Interval at which a large lease checks whether the sweep of another one has finished, ms. */
 const SWEEP_WAIT_MS = 100;
 
 /**
- * Ends the leases that have expired or are revoked. One entry removes a lease and deletes its keys.
+ * Removes expired and revoked leases. One entry removes a lease and deletes its keys.
  *
  *   at most one key   `endDue` → `finish`                            the row shows the key
  *   several keys      `endDue` → `readKeys` → `endWith` → `finish`   the entry lists them
@@ -71,7 +73,7 @@ export class LeaseEndings {
     }
   }
 
-  /** Call after leases were granted. Ends twice as many if they are due, so no backlog grows. */
+  /** Call after leases were granted. Removes twice as many if they are due, so no backlog grows. */
   keepPace(space: Space, granted: number): void {
     const table = this.tables.of(space);
     if (table.continuesAt === Infinity) return;
@@ -80,7 +82,7 @@ export class LeaseEndings {
     }
   }
 
-  /** Ends some leases and deletes some expired keys, so neither delays the other. */
+  /** Removes some leases and deletes some expired keys, so neither delays the other. */
   step(table: LeaseTable): void {
     const { space, timers, expiry } = table;
     table.continuesAt = Infinity;
@@ -92,7 +94,7 @@ export class LeaseEndings {
     }
   }
 
-  /** Call when a reservation of the namespace may have ended. */
+  /** Call when a reservation of the namespace may have been released. */
   onFree(space: Space): void {
     const table = this.tables.get(space.prefix);
     if (table !== undefined) this.host.integrity.guarded(() => this.endNext(space, table));
@@ -101,14 +103,14 @@ export class LeaseEndings {
   /** Call when an entry of the namespace is committed. */
   onCommitted(table: LeaseTable): void {
     if (table.continuesAt <= this.log.commitPoint) this.step(table);
-    // The next end may have waited for this entry.
+    // The next removal may have waited for this entry.
     else if (table.ending.size > 0) this.endNext(table.space, table);
   }
 
   private endNext(space: Space, table: LeaseTable): void {
     const { ending, timers } = table;
     for (const [lease, { found }] of ending) {
-      // It may have ended with its last key.
+      // It may have been removed with its last key.
       if (timers.get(lease)?.ttlMs !== 0) ending.delete(lease);
       else if (found !== null && this.log.mayAct) {
         this.recovery.tryToEnd(table, lease, () => this.endWith(table, lease, found));
@@ -127,7 +129,10 @@ export class LeaseEndings {
     }
   }
 
-  /** Ends a lease with at most one key, or begins the end of another. False if it has to wait. */
+  /**
+   * Removes a lease with at most one key, or begins the removal of another. False if it has to
+   * wait.
+   */
   private endDue(space: Space, { timers, ending, overdue }: LeaseTable, lease: LeaseId): boolean {
     overdue.note(lease);
     const { rows } = this.spaces;
@@ -150,7 +155,7 @@ export class LeaseEndings {
     return keys > LISTED * this.host.settings.deletedAtOnce || heldBytes > LIMITS.orderedBytes;
   }
 
-  /** Reads the keys of a lease, as far as its end must list or check them. No write waits. */
+  /** Reads the keys of a lease, as far as its removal must list or check them. No write waits. */
   private readKeys(table: LeaseTable, lease: LeaseId, ending: Ending): void {
     const { space, timers } = table;
     const { revoker = null } = timers.get(lease) ?? {};
@@ -186,7 +191,7 @@ export class LeaseEndings {
     const isChecked =
       revoker?.operation.identity === found.revoker?.operation.identity &&
       revoker?.users === found.revoker?.users;
-    // Also if the end meets damage.
+    // Also if the removal meets damage.
     this.endLater(table, lease);
     if (isAll) this.finish(space, timers, lease, keys);
     else if (isChecked && isAllowed) this.finishLarge(space, timers, lease, keys);
@@ -219,7 +224,7 @@ export class LeaseEndings {
     this.onEnded(space, lease, deleted, { user, isExpiry: revoker === null });
   }
 
-  /** Ends a lease with a range tombstone. `keys`: its first ones. */
+  /** Removes a lease with a range tombstone. `keys`: its first ones. */
   private finishLarge(space: Space, timers: LeaseTimers, lease: LeaseId, keys: Key[]): void {
     assert(timers.isOver(lease), 'a large lease ends only when it is revoked or has expired');
     const { spaces } = this;
@@ -248,7 +253,7 @@ export class LeaseEndings {
     return this.spaces.rows.bareVersionOf(space, key, false)?.lease === lease;
   }
 
-  /** Lets a lease continue that its revoker may not end. */
+  /** Keeps a lease that its revoker has no permission to remove. */
   private keep(space: Space, timers: LeaseTimers, lease: LeaseId): void {
     const row = this.spaces.rows.leaseOf(space, lease);
     if (row === null || endsByWall(row, this.host)) timers.delete(lease);

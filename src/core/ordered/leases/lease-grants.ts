@@ -131,8 +131,8 @@ export class LeaseGrants {
   }
 
   /**
-   * Restarts the times to live of leases. Waits if the state of none of them is known, because
-   * they are being granted or ended. The answer leaves out leases that the user may not use.
+   * Restarts the times to live of leases. Waits if the state of none of them is known, because they
+   * are being granted or removed. The answer leaves out leases that the user may not use.
    */
   renew(request: number, operation: Operation, space: Space, named: readonly LeaseId[]): void {
     const { rows } = this.spaces;
@@ -183,7 +183,7 @@ export class LeaseGrants {
     } else this.tables.awaitEnd(request, operation, space, first);
   }
 
-  /** Renews a lease, if it exists. Returns null while it is being granted or ended. */
+  /** Renews a lease, if it exists. Returns null while it is being granted or removed. */
   private renewed(space: Space, lease: LeaseId): LeaseStatus | null {
     const { rows } = this.spaces;
     const name = leaseRow(lease);

@@ -31,7 +31,7 @@ type TimeToLive = Extract<OrderedRequest, { type: 'timeToLive' }>;
 
 /**
  * Answers questions about leases, and holds back the requests that meet an expired one. No answer
- * shows that a lease has expired before its end is committed, because the next primary might
+ * shows that a lease has expired before its removal is committed, because the next primary might
  * continue the lease.
  */
 export class LeaseQueries {
@@ -56,7 +56,7 @@ export class LeaseQueries {
     return Math.max(1, Math.round(leftOf(this.log, row ?? ENDED_LEASE, this.host)));
   }
 
-  /** Answers with the state of a lease, without renewing it. Waits while it is being ended. */
+  /** Answers with the state of a lease, without renewing it. Waits while it is being removed. */
   timeToLive(request: number, operation: Operation, space: Space, asked: TimeToLive): void {
     const { host, log } = this;
     const { lease, withKeys, after = '', joinedBy = Infinity } = asked;
@@ -114,7 +114,7 @@ export class LeaseQueries {
     this.spaces.answer(request, space, answerAt(revision, { leases }), hasMore);
   }
 
-  /** Returns null unless the lease is committed and not being ended. */
+  /** Returns null unless the lease is committed and not being removed. */
   private statusOf(space: Space, lease: LeaseId): LeaseStatus | null {
     const row = this.spaces.rows.committed(space, leaseRow(lease));
     if (row === null || !this.tables.isThere(space, lease)) return null;
@@ -126,7 +126,7 @@ export class LeaseQueries {
     return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
   }
 
-  /** Lists the leases after this one, without those that are being ended. */
+  /** Lists the leases after this one, without those that are being removed. */
   list(request: number, operation: Operation, space: Space, after: LeaseId): void {
     // Throws if the state is damaged. After a page, nothing would answer the request.
     this.spaces.rows.stateOf(space, true);
@@ -137,7 +137,7 @@ export class LeaseQueries {
         host.requests.route(request, operation);
         return;
       }
-      // The next primary may continue an expired lease whose end is not committed.
+      // The next primary may continue an expired lease whose removal is not committed.
       const { overdue } = this.tables.of(space);
       const sinceMs = host.parking.sinceMs(request);
       const named = rows.map(({ name }) => leaseIn(name));
@@ -167,7 +167,9 @@ export class LeaseQueries {
     this.reader.names(space, leaseRow(after), onPage, LIMITS.scanRecords, false, end);
   }
 
-  /** Refuses a request whose lease has expired or is revoked. Waits until its end is committed. */
+  /**
+   * Refuses a request whose lease has expired or is revoked. Waits until its removal is committed.
+   */
   refuse(request: number, operation: Operation, space: Space, lease: LeaseId): void {
     const [{ rows }, name] = [this.spaces, leaseRow(lease)];
     if ((rows.committed(space, name) ?? rows.newest(space, name)) !== null) {

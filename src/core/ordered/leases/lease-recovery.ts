@@ -9,7 +9,7 @@ import type { SpaceWriter } from '../space-writer.js';
 import { endsByWall, hasCheckpoint, leftOf } from './checkpoints.js';
 import type { LeaseHost, LeaseTable } from './lease-table.js';
 
-/** Interval at which the end of a lease that has met a lost row is tried again, ms. */
+/** Interval at which the removal of a lease that has met a lost row is tried again, ms. */
 const STUCK_MS = 1000;
 
 /**
@@ -100,7 +100,9 @@ export class LeaseRecovery {
     if (!hasCheckpoint(this.log, row) || settings.leasesUseWallClock) unlogged.start(lease, 0, now);
   }
 
-  /** Runs a step of the end of a lease. One that needs a lost row must not hold up the others. */
+  /**
+   * Runs a step of the removal of a lease. One that needs a lost row must not hold up the others.
+   */
   tryToEnd<T>(table: LeaseTable, lease: LeaseId, step: () => T): T | undefined {
     try {
       return step();
@@ -114,7 +116,7 @@ export class LeaseRecovery {
     }
   }
 
-  /** Refuses a request, and returns true, while the end of the lease needs a lost row (D7). */
+  /** Refuses a request, and returns true, while the removal of the lease needs a lost row (D7). */
   failsIfStuck(request: number, operation: Operation, table: LeaseTable, lease: LeaseId): boolean {
     const error = table.stuck.get(lease);
     const damage = error === undefined ? null : this.host.integrity.note(error);

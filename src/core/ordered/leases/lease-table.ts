@@ -6,12 +6,17 @@ import type { KeyExpiry } from './key-expiry.js';
 import type { LeaseTimers, Revoker } from './lease-timers.js';
 import type { OverdueLeases } from './overdue-leases.js';
 
-/** Leases that end in one step, and leases whose keys are read for their end at one time. */
+/**
+ * Leases that are removed in one step, and leases whose keys are read for their removal at one
+ * time.
+ */
 export const ENDED_AT_ONCE = 64;
 
 export type LeaseHost = LogHostWith<'requests' | 'integrity' | 'parking' | 'leaseTimers'>;
 
-/** An expired or revoked lease whose keys must be read for its end. It takes no further keys. */
+/**
+ * An expired or revoked lease whose keys must be read for its removal. It takes no further keys.
+ */
 export interface Ending {
   /** The entry that must be committed before the read; Infinity once the read has begun. */
   sequence: Sequence;
@@ -34,7 +39,7 @@ export interface FoundKeys {
  * state, not the committed one. The next primary builds its own table from the rows.
  */
 export interface LeaseTable {
-  /** Has no user, because loading and ending leases is the server's own work. */
+  /** Has no user, because loading and removing leases is the server's own work. */
   readonly space: Space;
   /** False once the table is suspended. Reads that finish after that must change nothing. */
   isActive: boolean;
@@ -58,7 +63,7 @@ export interface LeaseTable {
   readonly ending: Map<LeaseId, Ending>;
   /** The entry whose commit begins the next step. Infinity unless a step has left due leases. */
   continuesAt: Sequence;
-  /** Ends that `keepPace` owes for new leases. Below `ENDED_AT_ONCE`, which one step pays. */
+  /** Removals that `keepPace` owes for new leases. Below `ENDED_AT_ONCE`, which one step pays. */
   owed: number;
 
   /** True when every stored lease has a timer or a deadline, or is in `unloaded`. Stays true. */
@@ -69,7 +74,9 @@ export interface LeaseTable {
   removed: Set<LeaseId> | null;
   /** Leases whose rows were lost when they were loaded. A tick resumes those that are repaired. */
   readonly unloaded: Set<LeaseId>;
-  /** Leases whose end has met a lost row, with that damage. They stay until they are removed. */
+  /**
+   * Leases whose removal has met a lost row, with that damage. They stay until they are removed.
+   */
   readonly stuck: Map<LeaseId, unknown>;
 }
 

@@ -18,11 +18,13 @@ import type { LeaseHost, LeaseTable } from './lease-table.js';
 import { LeaseTimers } from './lease-timers.js';
 import { OverdueLeases } from './overdue-leases.js';
 
-/** The `LeaseTable` of each namespace of a log, and the requests that wait for a lease to end. */
+/**
+ * The `LeaseTable` of each namespace of a log, and the requests that wait for a lease's removal.
+ */
 export class LeaseTables {
   /** Exactly the active tables. */
   private readonly byPrefix = new Map<Key, LeaseTable>();
-  /** Namespaces in which requests may wait for the end of a lease. */
+  /** Namespaces in which requests may wait for the removal of a lease. */
   private readonly awaited = new Set<Key>();
 
   constructor(
@@ -88,7 +90,7 @@ export class LeaseTables {
     return !endsByWall(row, this.host) || this.host.wallMs < row.endMs;
   }
 
-  /** True if the lease is revoked or has expired, and its end is not committed yet. */
+  /** True if the lease is revoked or has expired, and its removal is not committed yet. */
   isEnding(space: Space, lease: LeaseId): boolean {
     return (
       !this.isThere(space, lease) && this.spaces.rows.committed(space, leaseRow(lease)) !== null
@@ -107,7 +109,7 @@ export class LeaseTables {
     return keys > 0 && swept === lease && meets(rangeTombstone.ranges, rangeWith(start));
   }
 
-  /** True while keys of an ended lease are hidden. They would count for a new one with its id. */
+  /** True while keys of a removed lease are hidden. They would count for a new one with its id. */
   isSwept(space: Space, lease: LeaseId): boolean {
     return this.spaces.rows.stateOf(space, false).rangeTombstone?.ranges[0]!.lease === lease;
   }
@@ -144,7 +146,7 @@ export class LeaseTables {
     removed?.add(lease);
   }
 
-  /** Parks a request that needs the end of a lease, and lets that lease end before others. */
+  /** Parks a request that needs the removal of a lease, and removes that lease before others. */
   awaitEnd(request: number, operation: Operation, space: Space, lease: LeaseId): void {
     const table = this.of(space);
     if (this.recovery.failsIfStuck(request, operation, table, lease)) return;

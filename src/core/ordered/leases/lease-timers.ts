@@ -4,7 +4,7 @@ import type { LeaseId } from '../../common/ordered.js';
 import { Shares } from '../../common/shares.js';
 import type { Users } from '../../view/access.js';
 
-/** Leases whose times end within the same period are found together. */
+/** Leases that expire within the same period are found together. */
 const PERIOD_MS = 32;
 /** The period of due leases that requests wait for. It comes before all others. */
 const AWAITED = -Infinity;
@@ -18,7 +18,7 @@ export interface Revoker {
 }
 
 interface Timer {
-  /** 0: the lease is revoked, or being ended. */
+  /** 0: the lease is revoked, or being removed. */
   readonly ttlMs: number;
   readonly endMs: number;
   /** Number of the period at whose beginning the lease is due. */
@@ -36,9 +36,9 @@ interface Schedule {
 }
 
 /**
- * The times at which leases end, by the clock of this server. They are kept by periods, so the cost
- * of a renewal, and of finding a lease that is due, does not depend on the number of leases.
- * Users take turns, so that many ends of one user do not delay those of others (R2).
+ * The times at which leases expire, by the clock of this server. They are kept by periods, so the
+ * cost of a renewal, and of finding a lease that is due, does not depend on the number of leases.
+ * Users take turns, so that many expiries of one user do not delay those of others (R2).
  */
 export class LeaseTimers {
   /** The expired leases that `OverdueLeases` has not taken yet. */
@@ -69,7 +69,7 @@ export class LeaseTimers {
     return this.timers.get(lease);
   }
 
-  /** True if the lease is revoked or being ended, or its time was over at a call of `due`. */
+  /** True if the lease is revoked or being removed, or had expired at a call of `due`. */
   isOver(lease: LeaseId): boolean {
     const timer = this.timers.get(lease);
     return timer !== undefined && (timer.ttlMs === 0 || timer.endMs <= this.begun * PERIOD_MS);
@@ -80,7 +80,7 @@ export class LeaseTimers {
     return this.isOver(lease) && this.timers.get(lease)!.revoker === null;
   }
 
-  /** Lets a lease that is due end before the others of its user. */
+  /** Moves an expired lease ahead of the others of its user. */
   hasten(lease: LeaseId): void {
     const timer = this.timers.get(lease);
     if (timer === undefined || timer.period > this.begun || timer.period === AWAITED) return;
@@ -100,12 +100,12 @@ export class LeaseTimers {
     this.put(lease, { ttlMs: 0, endMs: -Infinity, revoker, owner });
   }
 
-  /** Marks a lease that is due as being ended. It is due again at `dueMs`. */
+  /** Marks a lease that is due as being removed. It is due again at `dueMs`. */
   setAside(lease: LeaseId, dueMs = Infinity): void {
     this.put(lease, { ...this.timers.get(lease)!, ttlMs: 0 }, dueMs);
   }
 
-  /** Removes the timer, and ends the turn of its user. */
+  /** Removes the timer, and finishes the turn of its user. */
   delete(lease: LeaseId): void {
     const timer = this.timers.get(lease);
     if (timer === undefined) return;

@@ -37,8 +37,8 @@ import { type LeaseHost, verifyTable } from './lease-table.js';
 import { LeaseTables } from './lease-tables.js';
 
 /**
- * Leases of ordered namespaces (L1). The primary counts the time. A lease ends when it expires or
- * is revoked, and one transaction then deletes its keys.
+ * Leases of ordered namespaces (L1). The primary counts the time. A lease is removed when it
+ * expires or is revoked, and one transaction then deletes its keys.
  */
 export class Leases {
   readonly tables: LeaseTables;
@@ -70,11 +70,11 @@ export class Leases {
     this.recovery.resumeRepaired(table);
     this.grants.setCheckpoints(table);
     if (table.timers.any) this.log.keepTime();
-    // No commit follows an end that is held up.
+    // No commit follows a removal that is held up.
     if (table.overdue.any) this.tables.retryAwaiting(space.prefix);
   }
 
-  /** Call when an entry of the namespace is committed, which may be the end of a lease. */
+  /** Call when an entry of the namespace is committed, which may be the removal of a lease. */
   onCommitted(prefix: Key): void {
     this.tables.get(prefix)?.overdue.onCommitted(this.log.commitPoint);
     this.tables.retryAwaiting(prefix);

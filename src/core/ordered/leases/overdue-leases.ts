@@ -11,13 +11,13 @@ import type { LeaseTimers } from './lease-timers.js';
 const AT_ONCE = 64;
 
 /**
- * Finds by their keys the leases whose timers have expired, and whose ends are not committed. They
- * are indexed on demand, so a renewal costs nothing here. All times are monotonic.
+ * Finds by their keys the leases whose timers have expired, and whose removals are not committed.
+ * They are indexed on demand, so a renewal costs nothing here. All times are monotonic.
  */
 export class OverdueLeases {
   /** Has its own shares, because the timers are counted already. */
   private readonly index = new Deadlines(Shares.of('leases'));
-  /** The ends that are logged, in their order. */
+  /** The removals that are logged, in their order. */
   private readonly removed: { readonly deadline: Deadline; readonly sequence: Sequence }[] = [];
 
   constructor(
@@ -75,7 +75,7 @@ export class OverdueLeases {
     timers.unindexed.delete(lease);
   }
 
-  /** Call when the lease is granted again, or cannot end because a row is lost (D7). */
+  /** Call when the lease is granted again, or cannot be removed because a row is lost (D7). */
   drop(lease: LeaseId): void {
     this.index.delete(lease);
   }

@@ -77,7 +77,7 @@ export class JsonCall implements StreamOwner, CallStream, ByteSource {
   private hasHead = false;
   /** The encoded status of the call; null while it runs. */
   private trailers: Buffer | null = null;
-  /** True when the answer has ended or the client is gone. */
+  /** True when the answer has finished or the client is gone. */
   private isOver = false;
   /** Memory that is counted for everything but the outputs. */
   private counted = 0;
@@ -260,7 +260,9 @@ export class JsonCall implements StreamOwner, CallStream, ByteSource {
     this.stream.resume();
   }
 
-  /** Converts a piece of an answer, or ends the stream. Returns false if there is nothing to do. */
+  /**
+   * Converts a piece of an answer, or closes the stream. Returns false if there is nothing to do.
+   */
   private writeSome(): boolean {
     if (this.unsentBytes > WAITING_BYTES) return false;
     if (this.outputs.size === 0) {
@@ -312,7 +314,7 @@ export class JsonCall implements StreamOwner, CallStream, ByteSource {
     output.written?.(error);
   }
 
-  /** Ends the answer with the status of the call. */
+  /** Finishes the answer with the status of the call. */
   private conclude(trailers: HeaderFields): void {
     const { stream } = this;
     const code = Number(valueOf(trailers, 'grpc-status'));
@@ -331,14 +333,14 @@ export class JsonCall implements StreamOwner, CallStream, ByteSource {
     sendText(stream, httpStatusOf(code), text, more);
   }
 
-  /** Cancels the call, and ends the answer after what is being sent. */
+  /** Cancels the call, and finishes the answer after what is being sent. */
   private abort(error: Partial<ServiceError>): void {
     if (this.isOver || this.trailers !== null) return;
     this.end(statusBlock(error, false));
     this.call.onGone(error.details ?? '');
   }
 
-  /** Ends the answer at once, after a fault of this program. */
+  /** Aborts the answer at once, after a fault of this program. */
   private fail(error: unknown): void {
     if (this.isOver) return;
     const details = `the request cannot be carried out: ${String(error)}`;

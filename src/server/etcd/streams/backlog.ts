@@ -82,7 +82,7 @@ export class Backlog {
         }
         backlog.upTo = Math.max(backlog.upTo, end);
         backlog.epoch = Math.max(backlog.epoch, epoch);
-        // A page without events ends the read, so that other watchers get their turn.
+        // A page without events stops the read, so that other watchers get their turn.
         if (ordered.changes.length === 0) break;
       } while (
         backlog.upTo < feed.position &&

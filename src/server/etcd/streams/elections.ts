@@ -143,7 +143,7 @@ function transaction(conditions: readonly Comparison[], step: Step): OrderedRequ
 
 /**
  * Writes the contender's key, and waits until it is the oldest. A key that exists keeps its place.
- * Resolves to null if the key was deleted meanwhile, as by the end of its lease.
+ * Resolves to null if the key was deleted meanwhile, as by the expiry of its lease.
  */
 async function contend(
   call: EtcdCall,
@@ -180,18 +180,18 @@ async function contend(
 }
 
 /**
- * Deletes the key of a call that has ended, unless a later call has written it: a client repeats
+ * Deletes the key of a call that has closed, unless a later call has written it: a client repeats
  * its call on another server, and may hold the lock before this server sees the connection close.
  */
 function withdraw(call: EtcdCall, key: Key, written: Revision): void {
   const { sender, memory, quota } = call;
   const store = storeFor(call, { sender, memory, quota, cancelled: false });
   const request = transaction([equals(key, Field.Modified, written)], removal(key));
-  // After a failure the key stays until its lease ends.
+  // After a failure the key stays until its lease expires.
   store.ask(request, { timeoutMs: LIMITS.timeoutMs }).catch(() => undefined);
 }
 
-/** Yields the transactions after a revision that changed the range. Ends at a compacted one. */
+/** Yields the transactions after a revision that changed the range. Stops at a compacted one. */
 async function* changesOf(
   ask: Ask,
   range: KeyRange,

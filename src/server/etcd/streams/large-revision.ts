@@ -103,7 +103,7 @@ export class LargeRevision {
         measured = await pass.result;
       } catch (error) {
         if (known.get(name) === pass) known.delete(name);
-        // The stream that began the pass may have ended.
+        // The stream that began the pass may have closed.
         if (isOwn) throw error;
         continue;
       }

@@ -108,7 +108,7 @@ function nextId(server: number): LeaseId {
   return int64Of(BigInt(lastCount) * BigInt(SERVER_IDS) + BigInt(server % SERVER_IDS));
 }
 
-/** Rounds up, because 0 means that the lease has ended. */
+/** Rounds up, because 0 means that the lease has expired. */
 function secondsOf(ttlMs: number): number {
   return Math.ceil(ttlMs / 1000);
 }
@@ -141,8 +141,9 @@ async function keepAlive(
 }
 
 /**
- * Yields one response for each id. An answer leaves out the leases that are being granted or ended,
- * and those that the user may not renew. A request with only such leases waits, or is refused.
+ * Yields one response for each id. An answer leaves out the leases that are being granted or
+ * removed, and those that the user may not renew. A request with only such leases waits, or is
+ * refused.
  */
 async function* renewed(
   call: EtcdCall,

@@ -10,7 +10,7 @@ type Store = OrderedStore<GatewayCall>;
 /** Sends a request to a namespace. Rejects with a KvsError. */
 export type Ask = (request: OrderedRequest, attempt?: { timeoutMs: number }) => Promise<Answered>;
 
-/** An attempt ends after this time, because it may wait at a former primary. */
+/** An attempt times out after this time, because it may wait at a former primary. */
 const ATTEMPT = { timeoutMs: 2000 } as const;
 
 /** Returns the store of a call for requests that are not bound by the call's deadline. */
@@ -25,9 +25,9 @@ export function askOnce(store: Store): Ask {
 }
 
 /**
- * Repeats each request until it is answered or the call ends, so that the call outlasts a failover.
- * Only for requests that may be carried out twice. `countsPages`: an answer counts as memory of the
- * call until the next one arrives.
+ * Repeats each request until it is answered or the call closes, so that the call outlasts a
+ * failover. Only for requests that may be carried out twice. `countsPages`: an answer counts as
+ * memory of the call until the next one arrives.
  */
 export function askPatiently(call: EtcdCall, { countsPages = false } = {}): Ask {
   const { signal } = call;

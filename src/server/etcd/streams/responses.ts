@@ -105,13 +105,15 @@ export class Responses {
     this.send(queue, queuedBytes);
   }
 
-  /** Resolves when the client has read enough, or the call has ended. */
+  /** Resolves when the client has read enough, or the call has closed. */
   async drained(): Promise<void> {
     if (this.isFull) this.flush();
     await this.until(() => !this.isFull);
   }
 
-  /** Sends the events as one response. If that fails in the middle, the transport ends the call. */
+  /**
+   * Sends the events as one response. If that fails in the middle, the transport closes the call.
+   */
   sendWhole(to: Recipient, large: LargeRevision, measured: Measured): Promise<void> {
     const { host } = this;
     const head = encodeWatch(responseOf(host.header(large.change.revision), to.id));
@@ -137,7 +139,7 @@ export class Responses {
     return new Promise((resolve) => host.send([message], () => resolve()));
   }
 
-  /** Sends the events while it reads them. If it rejects after a fragment, the call must end. */
+  /** Sends the events while it reads them. If it rejects after a fragment, the call must close. */
   async sendFragments(to: Recipient, large: LargeRevision): Promise<void> {
     const { host } = this;
     const response = responseOf(host.header(large.change.revision), to.id);
@@ -204,7 +206,7 @@ export class Responses {
   }
 }
 
-/** Returns what ends a call that has sent a part of a revision. */
+/** Returns the error that closes a call that has sent a part of a revision. */
 function brokenOff(error: unknown): unknown {
   return isRefusal(error, 'COMPACTED') || isRefusal(error, 'NOT_ALLOWED') ? BROKEN_OFF : error;
 }

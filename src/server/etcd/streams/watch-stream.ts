@@ -49,7 +49,7 @@ const MOST_AWAITED = 16;
 const NO_ID = '-1';
 const LEAST_KEY = Buffer.of(0);
 
-/** Reasons for the end of a watcher. Clients compare the first three with etcd's texts. */
+/** Reasons for the cancellation of a watcher. Clients compare the first three with etcd's texts. */
 const REASONS = {
   emptyRange: 'mvcc: watcher range is empty',
   sameId: 'mvcc: duplicate watch ID provided on the WatchStream',
@@ -73,7 +73,7 @@ export interface WatchHost extends ResponseHost {
   epoch(): Epoch;
   /** Resolves in the connection's next turn. */
   turn(): Promise<void>;
-  /** Ends the call, which aborts `signal`. */
+  /** Closes the call, which aborts `signal`. */
   end(error: unknown): void;
 }
 
@@ -517,7 +517,7 @@ export class WatchStream implements FollowingStream {
     this.responses.addEvents(watcher, delivery);
   }
 
-  /** Ends the watchers at once, and removes them in turns that outlast the connection. */
+  /** Cancels the watchers at once, and removes them in turns that outlast the connection. */
   private async close(): Promise<void> {
     for (const watcher of this.watchers.values()) watcher.isEnded = true;
     for (const watcher of this.behind) this.feed.catchUp.delete(watcher);

@@ -24,7 +24,7 @@ export const WATCH: EtcdHandlers<typeof WatchService> = {
     const stream = new WatchStream(hostOf(call, send), feedOf(call));
     const stop = server.gateway.watch(() => {
       if (sender.isOver()) call.end(ERRORS.invalidToken);
-      // First, because the permissions for a namespace end with it.
+      // First, because the permissions for a namespace are deleted with it.
       server.endIfReplaced(call);
       stream.checkPermissions();
       stream.flush();
