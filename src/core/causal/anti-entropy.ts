@@ -158,7 +158,7 @@ export class AntiEntropy {
       const known = this.gossip.knownBy(id, server);
       if (
         !hasAll(this.host.view, known, bucket.known) ||
-        this.gossip.toldIn(id, server) < this.givenUp()
+        this.gossip.reportedEpoch(id, server) < this.givenUp()
       ) {
         even = false;
         this.tell(bucket, server, true);

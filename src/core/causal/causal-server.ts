@@ -206,7 +206,7 @@ export class CausalServer {
     this.tombstones = new Tombstones(host, this.clock, this.buckets, {
       change: (bucket, change) => this.change(bucket, change),
       allKnow: (bucket, vector) => this.gossip.allKnow(bucket, vector),
-      allToldIn: (bucket, epoch) => this.gossip.allToldIn(bucket, epoch),
+      allReportedSince: (bucket, epoch) => this.gossip.allReportedSince(bucket, epoch),
       knownByOthers: (bucket) => this.gossip.knownByOthers(bucket),
       isConfirmed: (bucket) => this.confirmation.isConfirmed(bucket),
       onLost: (bucket, key) => {
@@ -553,7 +553,7 @@ export class CausalServer {
     const hasMore =
       absorbedIn(others) >= epoch || lastOf(others, server) > lastOf(bucket.known, server);
     const isAll = bucket.former.size === 0 && !hasMore;
-    if (isAll && gossip.allToldIn(bucket.id, epoch)) return true;
+    if (isAll && gossip.allReportedSince(bucket.id, epoch)) return true;
     this.antiEntropy.suspect(bucket.id);
     return false;
   }

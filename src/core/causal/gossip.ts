@@ -219,15 +219,15 @@ export class CausalGossip {
   }
 
   /** True when every holder has sent its vector in that view, or a later one. */
-  allToldIn(bucket: BucketId, epoch: Epoch): boolean {
-    return this.others(bucket).every((other) => this.toldIn(bucket, other) >= epoch);
+  allReportedSince(bucket: BucketId, epoch: Epoch): boolean {
+    return this.others(bucket).every((other) => this.reportedEpoch(bucket, other) >= epoch);
   }
 
   /** True if the bucket has all that the holders have of the servers removed up to `epoch`. */
   mayAbsorb({ id, known }: CausalBucket, epoch: Epoch): boolean {
     const { view } = this.host;
     return this.others(id).every((other) => {
-      const told = this.toldIn(id, other);
+      const told = this.reportedEpoch(id, other);
       const isCurrent = told >= epoch && told <= view.epoch;
       return isCurrent && mayAbsorb(view, known, this.knownBy(id, other), epoch);
     });
@@ -239,7 +239,7 @@ export class CausalGossip {
   }
 
   /** Newest view in which the server sent its vector. */
-  toldIn(bucket: BucketId, server: Ordinal): Epoch {
+  reportedEpoch(bucket: BucketId, server: Ordinal): Epoch {
     return this.peers.get(bucket)?.get(server)?.epoch ?? 0;
   }
 

@@ -38,7 +38,7 @@ export class LearnerAdmission {
     needs.set(learner, need);
     const known = this.gossip.knownBy(id, learner);
     if (hasAll(this.host.view, known, need.known)) return true;
-    const isHeard = this.gossip.toldIn(id, learner) > 0;
+    const isHeard = this.gossip.reportedEpoch(id, learner) > 0;
     const isCopied = isHeard && !need.isTold && !this.isGossiped(id, known, need.known);
     if (now - need.toldMs < (isCopied ? this.host.settings.resendMs : GOSSIP_MS)) return false;
     if (!this.probes.hasPassed(learner, need.toldMs)) return false;

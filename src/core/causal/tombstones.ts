@@ -69,8 +69,8 @@ interface Callbacks {
   change(bucket: CausalBucket, change: Partial<CausalChange>): void;
   /** True when the vector of every holder covers `vector`. */
   allKnow(bucket: BucketId, vector: Vector): boolean;
-  /** See `Gossip.allToldIn`. */
-  allToldIn(bucket: BucketId, epoch: Epoch): boolean;
+  /** See `Gossip.allReportedSince`. */
+  allReportedSince(bucket: BucketId, epoch: Epoch): boolean;
   /** Union of the vectors of all other holders. */
   knownByOthers(bucket: BucketId): Vector;
   /** See `Confirmation.isConfirmed`. */
@@ -236,7 +236,7 @@ export class Tombstones {
   /** True if the writer is given up, and the vectors of all holders are from after that. */
   private isSettled(bucket: BucketId, writer: Ordinal): boolean {
     const epoch = removedBy(this.host.view, writer);
-    return epoch > 0 && this.callbacks.allToldIn(bucket, epoch);
+    return epoch > 0 && this.callbacks.allReportedSince(bucket, epoch);
   }
 
   private dropTombs(bucket: CausalBucket): void {

@@ -87,12 +87,12 @@ describe('a tombstone', () => {
       expect: () => 0,
     };
     const clock = { time: 1, isConfirmed: true };
-    let toldIn = 1;
+    let reportedEpoch = 1;
     const tombstones = new Tombstones(host, clock, new Map([[5, bucket]]), {
       change: (_, change) => bucket.apply(changeOf(change), store, false),
       allKnow: (_, vector) => others.every(({ known }) => covers(known, vector)),
       knownByOthers: () => others.reduce((all, { known }) => joined(all, known), NOTHING_SEEN),
-      allToldIn: (_, epoch) => toldIn >= epoch,
+      allReportedSince: (_, epoch) => reportedEpoch >= epoch,
       isConfirmed: () => true,
       onLost: () => undefined,
     });
@@ -128,7 +128,7 @@ describe('a tombstone', () => {
     tombstones.onRecords(bucket, [early]);
     tombstones.tick();
     expect(held()).toBe(true);
-    toldIn = 2;
+    reportedEpoch = 2;
     tombstones.tick();
     expect(held()).toBe(false);
   });
