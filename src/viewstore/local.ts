@@ -43,7 +43,7 @@ export class ViewStoreError extends Error {
  */
 export class LocalViewStore implements ViewStore {
   private value: StoredValue | null = null;
-  /** Resolves with the last write, which waits for the one before it. */
+  /** Resolves when the last write has finished. Each write waits for the one before it. */
   private writing: Promise<unknown> = Promise.resolve();
   private wasFull = false;
 

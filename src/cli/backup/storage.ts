@@ -113,7 +113,7 @@ export async function withCopy(
   use: (copy: BackupSource) => Promise<void>,
 ): Promise<void> {
   const directory = await mkdtemp(join(tmpdir(), 'kvs-restore-'));
-  // Without a name, the file disappears with this process, however that exits.
+  // Without a name, the file disappears when this process exits in any way.
   const file = await open(join(directory, 'backup'), 'wx+', 0o600).finally(() =>
     rm(directory, { recursive: true }),
   );

@@ -218,7 +218,7 @@ export type OrderedRequest =
       /** If this lock is lost, the transaction is refused and neither branch runs. */
       readonly under?: HeldLock;
       /**
-       * Results that exceed the answer are truncated early: see `restAt`. Otherwise they are
+       * Results that exceed the answer are truncated: see `restAt`. Otherwise they are
        * refused.
        */
       readonly isPaged?: boolean;

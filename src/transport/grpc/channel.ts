@@ -57,7 +57,7 @@ export interface Cancellable {
 export interface Call<Request> extends Cancellable {
   /** Sends a message. `written` is called when the system has taken it, unless the call is over. */
   write(request: Request, written?: () => void): void;
-  /** Closes the requests. */
+  /** Closes the request stream (half-close). */
   end(): void;
 }
 

@@ -19,7 +19,7 @@ const MOST_UNCOMMITTED = 4 * DELETED_AT_ONCE;
 
 /** The leases of the namespace, as far as expiry uses them. */
 interface LeaseCallbacks {
-  /** Starts to remove a lease that may have several keys. Returns false if that has begun. */
+  /** Starts to remove a lease that may have several keys. False if that has already begun. */
   beginEnd(deadline: Deadline): boolean;
   awaitEnd(request: number, operation: Operation, lease: LeaseId): void;
 }
