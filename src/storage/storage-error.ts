@@ -8,7 +8,7 @@ import { types } from 'node:util';
  * - EXHAUSTED: the directory was opened more often than a ballot can count
  * - NO_ENGINE: no binary of LevelDB loads, and none can be compiled
  * - UNSUPPORTED: this platform cannot make files durable
- * - FAILED: a write, flush or read failed; the process must not continue (design: Replication, 6)
+ * - FAILED: a write, flush or read failed; the process must not continue
  */
 export type StorageErrorCode =
   | 'IN_USE'

@@ -47,7 +47,7 @@ export const DEFAULT_STORAGE_SETTINGS: StorageSettings = {
 };
 
 export interface StoragePorts {
-  /** Called once when the disk failed. The process must exit (design: Replication, 6). */
+  /** Called once when the disk failed. The process must exit. */
   readonly onFatal: (error: StorageError) => void;
   /** Called for damage after which the server continues. */
   readonly onDamage?: (error: StorageError) => void;

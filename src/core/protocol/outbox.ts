@@ -345,7 +345,7 @@ export const PREFETCHED = 256;
 
 /**
  * The committed records of all buckets held here. Reads are synchronous. Writes may reach the disk
- * late, because the log replays them after a crash (design: the log is the database).
+ * late, because the log replays them after a crash.
  */
 export interface StateStore {
   /** True while rows that are not in memory should be fetched before their use: see `Fetches`. */

@@ -162,7 +162,7 @@ export class History {
 
 /** A broken promise. */
 export interface Violation {
-  /** As numbered in the design: D1, V2 … */
+  /** As numbered in docs/promises.md: D1, V2 … */
   readonly promise: string;
   readonly what: string;
   /** Keys whose history is printed. */
