@@ -1,0 +1,121 @@
+import process from 'node:process';
+
+import type { Adapter } from 'socket.io-adapter';
+
+import { Code } from '../../core/common/codes.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import { type AnyNamespace, checkAdapter } from '../adapter-parts.js';
+import { type ArgumentCheck, FUNCTION, optional, refused } from '../arguments.js';
+import type { OrderedNamespace } from '../index.js';
+import { decode } from './socket-io/format.js';
+import {
+  KvsAdapter,
+  type Message,
+  type Shared,
+  type SocketNamespace,
+} from './socket-io/kvs-adapter.js';
+import { MessageLog } from './socket-io/message-log.js';
+
+export interface SocketIoAdapterOptions {
+  /** Prefix of the keys. Servers with the same prefix exchange messages. Default: `socket.io/`. */
+  readonly prefix?: string | undefined;
+  /**
+   * Most bytes of the messages that wait for kvs, as in an outage. A message that does not fit is
+   * dropped with `OVERLOADED`. Default: 64 MiB.
+   */
+  readonly maxQueueBytes?: number | undefined;
+  /**
+   * Receives an error for each message that is dropped, for each failure that a retry may not fix,
+   * and what a listener of `serverSideEmit` throws. Default: a process warning.
+   */
+  readonly onError?: ((error: Error) => void) | undefined;
+}
+
+const BYTES: ArgumentCheck = (value) =>
+  Number.isSafeInteger(value) && (value as number) > 0
+    ? null
+    : refused(value, 'a whole number above 0');
+
+/**
+ * Resolves to the option `adapter` of a Socket.IO server. Every server gets each message once and
+ * in the same order, also in a failover of kvs. Rejects with `INVALID` unless the namespace is
+ * ordered.
+ *
+ * @example
+ * const events = kvs.namespace('events', { kind: 'ordered' });
+ * const io = new Server({ adapter: await socketIoAdapter(events) });
+ */
+export async function socketIoAdapter(
+  namespace: Pick<OrderedNamespace, 'json' | 'text'>,
+  options: SocketIoAdapterOptions = {},
+): Promise<(nsp: unknown) => Adapter> {
+  const kinds = { maxQueueBytes: optional(BYTES), onError: optional(FUNCTION) };
+  checkAdapter(namespace satisfies AnyNamespace, options, kinds);
+  const keys = namespace.text(options.prefix ?? 'socket.io/');
+  const revision = await keys.revision().catch((error: KvsError) => {
+    if (error.code !== 'INVALID') throw error;
+    const why = `the adapter of Socket.IO needs an ordered namespace: ${error.message}`;
+    const hint = "create one with { kind: 'ordered' }, and pass kvs.namespace(name)";
+    throw KvsError.ofCode(Code.Invalid, why, hint);
+  });
+  const servers = new WeakMap<object, Adapters>();
+  // Socket.IO calls this with `new`, so it cannot be an arrow function.
+  return function (given) {
+    const nsp = given as SocketNamespace;
+    let adapters = servers.get(nsp.server);
+    if (adapters === undefined || adapters.isClosed) {
+      adapters = new Adapters(keys, revision, options);
+      servers.set(nsp.server, adapters);
+    }
+    return adapters.add(nsp);
+  };
+}
+
+/** The adapters of one Socket.IO server. Their log closes with the last one. */
+class Adapters implements Shared {
+  readonly log: MessageLog;
+  isClosed = false;
+  readonly #byName = new Map<string, KvsAdapter>();
+
+  constructor(
+    readonly keys: OrderedNamespace<string>,
+    revision: number,
+    private readonly options: SocketIoAdapterOptions,
+  ) {
+    this.log = new MessageLog(keys, revision, options.maxQueueBytes ?? 64 * 2 ** 20, {
+      onMessage: (line, position) => {
+        const message = decode<Message>(line);
+        this.#byName.get(message.nsp)?.receive(message, position, line.length);
+      },
+      onGap: () => this.#byName.forEach((adapter) => adapter.onGap()),
+      onError: this.onError,
+    });
+  }
+
+  add(nsp: SocketNamespace): KvsAdapter {
+    const adapter = new KvsAdapter(nsp, this);
+    this.#byName.set(nsp.name, adapter);
+    this.log.setMember(adapter.group, true);
+    return adapter;
+  }
+
+  async onClose(adapter: KvsAdapter): Promise<void> {
+    if (this.#byName.get(adapter.nsp.name) !== adapter) return;
+    this.#byName.delete(adapter.nsp.name);
+    this.log.setMember(adapter.group, false);
+    this.isClosed = this.#byName.size === 0;
+    if (this.isClosed) await this.log.close();
+  }
+
+  readonly onError = (error: unknown): void => {
+    try {
+      (this.options.onError ?? warn)(error as Error);
+    } catch (thrown) {
+      warn(thrown);
+    }
+  };
+}
+
+function warn(error: unknown): void {
+  process.emitWarning(error instanceof Error ? error : String(error));
+}
