@@ -78,6 +78,20 @@ test('the adapters serve two instances of an application, also while servers are
   expect(output).toMatch(/# pass 36\n# fail 0\n/);
 });
 
+test('the adapter of Socket.IO serves real clients, also through failovers', async () => {
+  const output = await node(project, ['--test-reporter=tap', 'socket-io.mjs']);
+  expect(output).toMatch(/# pass 17\n# fail 0\n/);
+});
+
+test('the recipes for Socket.IO, publish and subscribe, and OpenTelemetry run', async () => {
+  for (const name of ['chat.js', 'news.js', 'tracing.js']) {
+    const code = examplesIn('docs/frameworks.md').find((one) => one.startsWith(`// ${name}\n`));
+    await writeFile(join(project, name), code!);
+  }
+  const output = await node(project, ['--test-reporter=tap', 'recipes.mjs']);
+  expect(output).toMatch(/# pass 3\n# fail 0\n/);
+});
+
 describe('types', () => {
   test('the peers accept the adapters, as docs/frameworks.md uses them', async () => {
     cpSync(join(project, 'types.mts'), join(project, 'types.cts'));

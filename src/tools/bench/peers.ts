@@ -113,7 +113,7 @@ export async function startValkey(surroundings: Surroundings): Promise<System> {
 }
 
 /** Starts a master and two replicas that flush each write. `master`: its port. */
-async function startReplicated(
+export async function startReplicated(
   program: string,
   { directory, defer }: Surroundings,
 ): Promise<{ master: number; pids: number[] }> {

@@ -16,6 +16,7 @@ import { PACKAGES } from './packages.js';
 import { PRODUCTION } from './production/measure.js';
 import type { Scenario } from './runner.js';
 import { SCALE_OUT } from './scale-out.js';
+import { SOCKET_IO } from './socket-io.js';
 import type { Load } from './system.js';
 import { CALLERS, LIVE_BYTES, VALUES } from './values.js';
 import { BUSY, OUTAGES, WEATHER } from './weather/measure.js';
@@ -194,6 +195,7 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
 export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   ...Object.fromEntries(Object.entries(COMPARISONS).map(([name, one]) => [name, comparison(one)])),
   'scale-out': SCALE_OUT,
+  'socket-io': SOCKET_IO,
   values: VALUES,
   overwrites: OVERWRITES,
   production: PRODUCTION,

@@ -78,7 +78,10 @@ function faulty(method, replace) {
   const text = (prefix) => {
     const real = events.text(prefix);
     const call = (name) => real[name].bind(real);
-    return new Proxy({}, { get: (_, name) => (name === method ? replace(call(name)) : call(name)) });
+    return new Proxy(
+      {},
+      { get: (_, name) => (name === method ? replace(call(name)) : call(name)) },
+    );
   };
   return { json: events.json, text };
 }
@@ -294,7 +297,10 @@ test('a batch with an unknown outcome arrives once, whether it commits early, la
 test('a server that has missed compacted messages reports that, and closes its connections', async (t) => {
   let resume;
   const resumed = new Promise((resolve) => (resume = resolve));
-  const slow = faulty('watch', (call) => (range, options) => resumed.then(() => call(range, options)));
+  const slow = faulty(
+    'watch',
+    (call) => (range, options) => resumed.then(() => call(range, options)),
+  );
   const [one, other] = await start(t, { handles: [events, slow] });
   const [witness, socket] = [await visit(t, one), await visit(t, other)];
   one.emit('m', 1);

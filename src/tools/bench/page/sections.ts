@@ -90,6 +90,13 @@ can return a write that no replica has yet.`,
     table: ['perSecond'],
     others: ['Valkey'],
   },
+  'socket-io': {
+    notes: `One Socket.IO server broadcasts 100 bytes to a client of another one, in one process.
+kvs delivers a message when three servers have flushed it. Valkey has \`appendfsync always\` and two
+replicas, for which its adapter does not wait.`,
+    table: ['perSecond', 'p50Ms'],
+    others: ['Valkey'],
+  },
   values: {
     notes: `32 callers overwrite up to 64 MiB of random values. Disk space is that of the fullest
 replica, without the write-ahead log and the file \`reserve\`. etcd is not defragmented.`,

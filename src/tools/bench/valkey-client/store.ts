@@ -1,4 +1,4 @@
-import { cpSync } from 'node:fs';
+import { cpSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
@@ -11,7 +11,8 @@ import { ROOT } from '../machine.js';
 export const REPLICAS = 2;
 const WAIT_MS = 30_000;
 const INSTALLED = join(ROOT, '.cache/valkey-client');
-const load = createRequire(join(INSTALLED, 'package.json'));
+/** Loads a package of this folder, after `installValkeyClient`. */
+export const load = createRequire(join(INSTALLED, 'package.json'));
 
 /** The parts of iovalkey that are used here. */
 interface Connection {
@@ -25,7 +26,7 @@ interface Pipeline {
   exec(): Promise<[error: Error | null, answer: unknown][]>;
 }
 
-/** Installs iovalkey as the lock file names it. Returns its name and version. */
+/** Installs the packages of the lock file. Returns the name and version of iovalkey. */
 export async function installValkeyClient(): Promise<string> {
   for (const name of ['package.json', 'package-lock.json']) {
     cpSync(join(ROOT, 'src/tools/bench/valkey-client', name), join(INSTALLED, name));
@@ -38,7 +39,13 @@ export async function installValkeyClient(): Promise<string> {
     '--prefer-offline',
     '--no-audit',
   ]);
-  return `iovalkey ${(load('iovalkey/package.json') as { version: string }).version}`;
+  return versionOfPackage('iovalkey');
+}
+
+/** Returns the name and the version of an installed package. */
+export function versionOfPackage(name: string): string {
+  const manifest = readFileSync(join(INSTALLED, 'node_modules', name, 'package.json'), 'utf8');
+  return `${name} ${(JSON.parse(manifest) as { version: string }).version}`;
 }
 
 /**
