@@ -31,7 +31,9 @@ export const SOCKET_IO: Scenario<{ seconds: number }> = {
       const { master } = await startReplicated('valkey-server', surroundings);
       const events = client.namespace('ordered', { kind: 'ordered' });
       const onValkey = (): unknown => {
-        const valkey = new (load('iovalkey'))({ host: '127.0.0.1', port: master });
+        // The adapter's copies of this connection must end with Valkey, or the process stays.
+        const options = { host: '127.0.0.1', port: master, retryStrategy: () => null };
+        const valkey = new (load('iovalkey'))(options);
         surroundings.defer(() => valkey.disconnect());
         return load(STREAMS).createAdapter(valkey);
       };
