@@ -1,5 +1,6 @@
 // The stored form of messages and sessions: one line of JSON, `[value, ...attachments]`. Binary
 // data and dates are attached with their paths, so no payload can be mistaken for one of them.
+import { types } from 'node:util';
 
 type Path = (string | number)[];
 
@@ -55,6 +56,6 @@ function contentOf(value: object): Attachment[1] | null {
   if (ArrayBuffer.isView(value)) {
     return Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString('base64');
   }
-  if (value instanceof ArrayBuffer) return Buffer.from(value).toString('base64');
-  return value instanceof Date && !Number.isNaN(value.getTime()) ? value.getTime() : null;
+  if (types.isArrayBuffer(value)) return Buffer.from(value).toString('base64');
+  return types.isDate(value) && !Number.isNaN(value.getTime()) ? value.getTime() : null;
 }
