@@ -96,6 +96,9 @@ class Adapters implements Shared {
     const adapter = new KvsAdapter(nsp, this);
     this.#byName.set(nsp.name, adapter);
     this.log.setMember(adapter.group, true);
+    // Clients wait until the other servers count this one, or `fetchSockets` would miss them.
+    const joined = adapter.init();
+    nsp.use((_, next) => void joined.then(() => next()));
     return adapter;
   }
 

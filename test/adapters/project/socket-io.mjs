@@ -86,6 +86,25 @@ function faulty(method, replace) {
   return { json: events.json, text };
 }
 
+test('a client of a new server is connected only when the other servers count it', async (t) => {
+  const [one] = await start(t, { handles: [events] });
+  let grant;
+  const granted = new Promise((resolve) => (grant = resolve));
+  const slow = faulty('lease', (lease) => async (ttlMs, options) => {
+    await granted;
+    return lease(ttlMs, options);
+  });
+  const http = createServer().listen(0, '127.0.0.1');
+  await once(http, 'listening');
+  const io = new Server(http, { adapter: await socketIoAdapter(slow, { prefix: one.prefix }) });
+  t.after(() => io.close());
+  const counted = next(io, 'connection').then(() => one.of('/').adapter.serverCount());
+  // The lease is granted only after the client has asked to connect.
+  io.engine.on('connection', (conn) => conn.once('message', () => kvs.get('x').then(grant)));
+  await visit(t, { url: `http://127.0.0.1:${http.address().port}` });
+  assert.equal(await counted, 2);
+});
+
 test('a payload arrives as it does without an adapter', async (t) => {
   const [one, other] = await start(t);
   const socket = await visit(t, other);

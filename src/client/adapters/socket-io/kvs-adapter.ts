@@ -18,6 +18,7 @@ import { EVENT, offsetOf, Recovery } from './recovery.js';
 export interface SocketNamespace {
   readonly name: string;
   readonly sockets: ReadonlyMap<string, { readonly conn: { close(): unknown } }>;
+  use(middleware: (socket: unknown, next: () => void) => void): unknown;
   readonly server: {
     readonly opts: { readonly connectionStateRecovery?: { maxDisconnectionDuration: number } };
   };
