@@ -226,6 +226,7 @@ const ACTIONS = Object.entries({
     reverse: IS_SET,
   },
   set: { set: BYTES, value: ANY, lease, ttlMs: TTL_MS, previous: IS_SET },
+  add: { add: BYTES, amount: optional(AMOUNT) },
   delete: { delete: BYTES, previous: IS_SET },
   deleteAll: {
     deleteAll: defined(range, 'to delete all keys, use an empty object'),

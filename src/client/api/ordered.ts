@@ -139,7 +139,8 @@ export interface Selection {
 /**
  * One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. A write
  * returns the entries that it replaces. With `previous: false` its result is empty, so their size
- * does not matter, and the range of `deleteAll` may have any size.
+ * does not matter, and the range of `deleteAll` may have any size. `add` adds `amount`, by
+ * default 1, to a counter. It leaves the value unchanged where the method fails with `CANNOT_ADD`.
  */
 export type Action<V = Buffer> =
   | { readonly get: Bytes }
@@ -150,6 +151,7 @@ export type Action<V = Buffer> =
       readonly ttlMs?: number | undefined;
       readonly previous?: boolean | undefined;
     })
+  | { readonly add: Bytes; readonly amount?: number | undefined }
   | { readonly delete: Bytes; readonly previous?: boolean | undefined }
   | { readonly deleteAll: Range; readonly previous?: boolean | undefined };
 

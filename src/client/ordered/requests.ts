@@ -81,6 +81,9 @@ function actionStep(action: Action<unknown>, format: HandleFormat, name: string)
     const options = { ...PLAIN_READ, limit, isReverse, ...(sortBy && { sortBy }) };
     return { type: 'read', range: format.range(action.read), options };
   }
+  if ('add' in action) {
+    return { type: 'add', key: format.key(action.add), amount: action.amount ?? 1 };
+  }
   const countOnly = action.previous === false;
   if ('deleteAll' in action) {
     return { type: 'delete', range: format.range(action.deleteAll), countOnly };

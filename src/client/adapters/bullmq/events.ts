@@ -1,0 +1,54 @@
+import type { StreamReadRaw } from 'bullmq';
+
+import { Code } from '../../../core/common/codes.js';
+import { KvsError } from '../../../runtime/kvs-error.js';
+import type { OrderedNamespace, Watch } from '../../index.js';
+import { hasCode } from './errors.js';
+import { asTexts } from './queries.js';
+
+/**
+ * Reads the events of a queue. Each commit overwrites one key with its events, and a watch yields
+ * every write. The id of an event is `REVISION-INDEX`. The namespace's history bounds the stream.
+ */
+export class Events {
+  private watch: Watch<string> | null = null;
+  /** The revision up to which all events were returned, or are gone. */
+  private passed = 0;
+
+  constructor(
+    private readonly namespace: OrderedNamespace<string>,
+    private readonly key: string,
+    private readonly onGap: (error: KvsError) => void,
+  ) {}
+
+  /** Waits for the events after `id`. Returns null if there are none yet, or `signal` is aborted. */
+  async after(id: string, signal: AbortSignal): Promise<StreamReadRaw> {
+    const [revision = 0, index = Infinity] = id.split('-').map((part) => Number(part) || 0);
+    const after = Math.max(index === Infinity ? revision : revision - 1, this.passed, 1);
+    try {
+      this.watch ??= await this.namespace.watch({ key: this.key }, { after, signal });
+      const element = await this.watch.next();
+      if (element.done) this.watch = null;
+      const [change] = element.done ? [] : element.value.changes;
+      if (change === undefined) return null;
+      this.passed = change.version;
+      const events = (change.value?.split('\n') ?? []).map((line, at): [string, string[]] => {
+        const fields = Object.entries(asTexts(JSON.parse(line) as object));
+        return [`${change.version}-${at}`, fields.flat()];
+      });
+      return [[this.key, change.version === revision ? events.slice(index + 1) : events]];
+    } catch (error) {
+      this.watch = null;
+      if (signal.aborted) return null;
+      if (!hasCode(error, 'COMPACTED')) throw error;
+      // The id 0 asks for all events that are left.
+      const isMissing =
+        revision > 0 && ((await this.namespace.get(this.key))?.version ?? 0) > after;
+      this.passed = error.oldestRevision ?? (await this.namespace.revision());
+      const why = `events up to revision ${this.passed} have left the history; the later ones follow`;
+      const hint = 'read the state of the jobs that you wait for, or keep a longer history';
+      if (isMissing) this.onGap(KvsError.ofCode(Code.Compacted, why, hint));
+      return null;
+    }
+  }
+}
