@@ -80,7 +80,7 @@ test('the adapters serve two instances of an application, also while servers are
 
 test('the adapter of Socket.IO serves real clients, also through failovers', async () => {
   const output = await node(project, ['--test-reporter=tap', 'socket-io.mjs']);
-  expect(output).toMatch(/# pass 17\n# fail 0\n/);
+  expect(output).toMatch(/# pass 18\n# fail 0\n/);
 });
 
 test('the recipes for Socket.IO, publish and subscribe, and OpenTelemetry run', async () => {
@@ -90,6 +90,16 @@ test('the recipes for Socket.IO, publish and subscribe, and OpenTelemetry run', 
   }
   const output = await node(project, ['--test-reporter=tap', 'recipes.mjs']);
   expect(output).toMatch(/# pass 3\n# fail 0\n/);
+});
+
+test('NestJS and Bull Board run their jobs on open(), without a Redis client', async () => {
+  expect(await node(project, ['--test-reporter=tap', 'jobs.mjs'])).toMatch(/# pass 3\n# fail 0\n/);
+});
+
+test('the examples in docs/jobs.md compile and run', async () => {
+  await writeFile(join(project, 'jobs-page.mts'), examplesIn('docs/jobs.md').join('\n'));
+  await compile(project, '--skipLibCheck', '--noEmit', 'false', 'jobs-page.mts');
+  expect(await node(project, ['jobs-page.mjs'])).toBe('sent to ann\npaid\n');
 });
 
 describe('types', () => {

@@ -83,7 +83,11 @@ describe('the client', () => {
   test('has no dependencies, and less than 2.5 MB', () => {
     const manifest = JSON.parse(readFileSync(file('package.json'), 'utf8'));
     // npm enforces the versions of optional peers, too.
-    expect(Object.keys(manifest).filter((name) => /dependencies/i.test(name))).toEqual([]);
+    const kinds = Object.keys(manifest).filter((name) => /dependencies/i.test(name));
+    expect(kinds).toEqual(['peerDependencies', 'peerDependenciesMeta']);
+    for (const name of Object.keys(manifest.peerDependencies)) {
+      expect(manifest.peerDependenciesMeta[name]).toEqual({ optional: true });
+    }
     const sizes = readdirSync(file('dist')).map((name) => statSync(file(`dist/${name}`)).size);
     expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(2_500_000);
   });

@@ -12,7 +12,7 @@ export interface BullmqBackendOptions {
   readonly prefix?: string | undefined;
 }
 
-/** Writes that commit together with a job. Keys are those of the backend's handle; values are text. */
+/** Writes that commit with a job. Keys are those of the backend's handle; values are text. */
 export interface JobTransaction {
   /** The conditions of `OrderedNamespace.transact`. Default: none. */
   readonly if?: readonly Condition<string>[] | undefined;
@@ -49,7 +49,7 @@ export function bullmqBackend(
  * `CONDITION_NOT_MET` and changes nothing. Only a backend of `bullmqBackend` knows this option.
  *
  * @example
- * await queue.add('ship', { id }, withTransaction({ do: [{ set: `order/${id}`, value: 'paid' }] }));
+ * await queue.add('ship', 7, withTransaction({ do: [{ set: 'order/7', value: 'paid' }] }));
  */
 export function withTransaction<Options extends object = object>(
   transaction: JobTransaction,

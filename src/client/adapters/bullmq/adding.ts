@@ -82,7 +82,7 @@ async function insert(tx: Transaction, keys: Keys, addition: Addition): Promise<
   return { id: job.id, isNew: true };
 }
 
-/** Returns the id of the job that makes this one needless. Otherwise this one becomes the holder. */
+/** Returns the id of the job that makes this one needless. Otherwise this one is the holder. */
 async function deduplicate(tx: Transaction, keys: Keys, job: Job): Promise<string | null> {
   const { id, ttl = 0, extend, replace, reschedule, keepLastIfActive } = job.opts.deduplication!;
   const key = keys.deduplication(id);

@@ -172,7 +172,7 @@ export class Batcher {
   }
 
   /**
-   * Returns the revision of a commit whose answer was lost. If it has not taken effect, this changes
+   * Returns the revision of a commit whose answer was lost. If it had no effect, this changes
    * the receipt so that it never can, and returns 0. It also returns 0 after failing the batch.
    */
   private async findOutcome(

@@ -15,7 +15,14 @@ import { KvsError } from '../../../runtime/kvs-error.js';
 import { hasCode } from './errors.js';
 import { below, type Keys } from './keys.js';
 import type { Store } from './store.js';
-import { advance, isDone, loadTasks, type Progress, type Task, type TaskResult } from './tasks.js';
+import {
+  advance,
+  isDone,
+  keysOfTasks,
+  type Progress,
+  type Task,
+  type TaskResult,
+} from './tasks.js';
 import type { Transaction } from './transaction.js';
 
 export interface BulkOptions {
@@ -47,7 +54,6 @@ export async function performAtOnce(
   { check, atCommit }: BulkOptions = {},
 ): Promise<TaskResult[]> {
   const progress: Progress = { results: [] };
-  await loadTasks(tx, keys, tasks);
   atCommit?.(tx);
   while (!isDone(tasks, progress)) {
     if (!progress.orphan) await check?.(tx, tasks[progress.results.length]!);
@@ -101,7 +107,8 @@ export class Bulk {
     const { chunk, bytes } = this;
     if (this.chunks === 0 && chunk.length <= MOST_AT_ONCE) {
       try {
-        return await producers.run((tx) => performAtOnce(tx, this.keys, chunk, options), { bytes });
+        const needs = { bytes, keys: keysOfTasks(this.keys, chunk) };
+        return await producers.run((tx) => performAtOnce(tx, this.keys, chunk, options), needs);
       } catch (error) {
         if (!hasCode(error, 'TOO_LARGE')) throw error;
       }
@@ -140,7 +147,7 @@ export class Bulk {
     const checks = Array.from({ length: parts }, (_, part) =>
       producers.run(async (tx) => {
         const tasks = chunk.slice(part * CHECKED_AT_ONCE, (part + 1) * CHECKED_AT_ONCE);
-        await loadTasks(tx, this.keys, tasks);
+        await tx.load(keysOfTasks(this.keys, tasks));
         for (const task of tasks) await check!(tx, task);
       }),
     );
@@ -206,7 +213,7 @@ export class Bulk {
       const progress = (await tx.get<Progress>(doneKey)) ?? { results: [] };
       if (tasks === null) return progress.results;
       const { length } = progress.results;
-      await loadTasks(tx, this.keys, tasks.slice(length, length + MOST_AT_ONCE));
+      await tx.load(keysOfTasks(this.keys, tasks.slice(length, length + MOST_AT_ONCE)));
       while (!isDone(tasks, progress)) {
         await advance(tx, this.keys, tasks, progress);
         if (tx.isFull || tx.attempts.isCareful) break;

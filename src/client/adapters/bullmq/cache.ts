@@ -10,7 +10,7 @@ export const ABSENT: Known = { text: null, version: 0 };
 const GENERATION = 2 * 1024 * 1024;
 const ENTRY_OVERHEAD = 64;
 
-/** Recently used keys. They may be stale, so a transaction makes each one that it uses a condition. */
+/** Recently used keys. They may be stale, so a transaction checks each one that it uses. */
 export class Cache {
   private young = new Map<string, Known>();
   private old = new Map<string, Known>();

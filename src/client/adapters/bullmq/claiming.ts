@@ -46,9 +46,12 @@ export class Claiming extends Changes {
   readonly maximumBlockTimeout = 60;
   /** Set if the last claim found nothing: only a change after this revision can alter that. */
   private idle: { readonly revision: number; readonly isBlocked: boolean } | null = null;
+  private start: Promise<void> | undefined;
+  private lastLock = { key: '', durationMs: 0, sharedUntilMs: 0 };
 
   async moveToActive(token: string, name?: string): Promise<Next> {
     try {
+      await (this.start ??= this.awaitEarlierJobs());
       return await this.deliver(await this.tryClaim(token, name), token, name);
     } catch (error) {
       await sleep(FAILURE_PAUSE_MS, { signal: this.blocking.signal }).catch(() => undefined);
@@ -65,11 +68,11 @@ export class Claiming extends Changes {
     if (idle === null || signal.aborted) return answer();
     const { isBlocked, revision: after } = idle;
     const wakes = ({ key, deleted }: Change<string>): boolean =>
-      key === queue.config || Boolean(deleted) === isBlocked;
+      key === queue.config || Boolean(deleted) === key.startsWith(queue.active);
 
     const stop = new AbortController();
     const end = (): void => stop.abort();
-    const isDue = (): boolean => !isBlocked && head.dueMs <= Date.now();
+    const isDue = (): boolean => head.dueMs <= Date.now();
     const timers = [clock.setTimeout(end, Math.ceil(seconds * 1000))];
     if (head.dueMs < Infinity)
       timers.push(clock.setInterval(() => isDue() && end(), CLOCK_CHECK_MS));
@@ -152,17 +155,18 @@ export class Claiming extends Changes {
   protected async deliver(first: Found, token: string, by: string | undefined): Promise<Next> {
     for (let found = first; ; found = await this.tryClaim(token, by)) {
       const { head } = this;
+      const dueMs = head.dueMs < Infinity ? head.dueMs : 0;
       this.idle = null;
       if (found === null) {
         if (head.hasWork && !this.blocking.signal.aborted) continue;
         if (!head.hasWork) this.idle = { revision: head.revision, isBlocked: false };
-        return [null, '', 0, head.dueMs < Infinity ? head.dueMs : 0];
+        return [null, '', 0, dueMs];
       }
       if ('limitedMs' in found) return [null, '', found.limitedMs, 0];
       if ('blockedAt' in found) {
         const revision = Math.min(found.blockedAt, head.revision);
         if (revision > 0) this.idle = { revision, isBlocked: true };
-        return [null, '', 0, 0];
+        return [null, '', 0, dueMs];
       }
       const { id, claim, record } = found;
       const job = record.text
@@ -174,6 +178,13 @@ export class Claiming extends Changes {
 
   private get lockMs(): number {
     return this.settings.lockDuration ?? 30_000;
+  }
+
+  /** Lets a new worker see the jobs that this process is adding, before it reports `drained`. */
+  private awaitEarlierJobs(): Promise<void> {
+    return this.waitUntilReady()
+      .then(() => this.store.producers.run(() => undefined))
+      .catch(() => undefined);
   }
 
   private tryClaim(token: string, by: string | undefined): Promise<Found> {
@@ -188,11 +199,15 @@ export class Claiming extends Changes {
     });
   }
 
-  /** Returns a key that exists for at least this time. The primary ends it, not a client's clock. */
+  /** Returns a key that exists for at least this time. No client's clock ends it. */
   private async lock(tx: Transaction, durationMs: number): Promise<string> {
     const { root, id } = this.store;
     const sharedMs = Math.max(Math.ceil(durationMs * LOCK_SHARE), 1);
-    const key = `${root}lock/${id}-${durationMs}-${Math.floor(clock.now() / sharedMs)}`;
+    if (this.lastLock.durationMs !== durationMs || this.lastLock.sharedUntilMs <= clock.now()) {
+      const sharedUntilMs = clock.now() + sharedMs;
+      this.lastLock = { key: `${root}lock/${id}-${nextSequence()}`, durationMs, sharedUntilMs };
+    }
+    const { key } = this.lastLock;
     if ((await tx.guess(key)) === null) tx.set(key, 1, wholeMs(Math.max(durationMs, 0) + sharedMs));
     return key;
   }

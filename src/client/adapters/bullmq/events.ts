@@ -21,7 +21,7 @@ export class Events {
     private readonly onGap: (error: KvsError) => void,
   ) {}
 
-  /** Waits for the events after `id`. Returns null if there are none yet, or `signal` is aborted. */
+  /** Waits for the events after `id`. Returns null if there are none, or `signal` is aborted. */
   async after(id: string, signal: AbortSignal): Promise<StreamReadRaw> {
     const [revision = 0, index = Infinity] = id.split('-').map((part) => Number(part) || 0);
     const after = Math.max(index === Infinity ? revision : revision - 1, this.passed, 1);
@@ -45,7 +45,7 @@ export class Events {
       const isMissing =
         revision > 0 && ((await this.namespace.get(this.key))?.version ?? 0) > after;
       this.passed = error.oldestRevision ?? (await this.namespace.revision());
-      const why = `events up to revision ${this.passed} have left the history; the later ones follow`;
+      const why = `events up to revision ${this.passed} have left the history`;
       const hint = 'read the state of the jobs that you wait for, or keep a longer history';
       if (isMissing) this.onGap(KvsError.ofCode(Code.Compacted, why, hint));
       return null;

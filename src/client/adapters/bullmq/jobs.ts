@@ -14,7 +14,7 @@ import type { Transaction } from './transaction.js';
 
 export type ChildStatus = 'unprocessed' | 'processed' | 'ignored' | 'failed';
 
-/** A worker's claim of a job. It is a key of its own, so claiming need not read the record first. */
+/** A worker's claim of a job. It is a key of its own, so claiming need not read the record. */
 export interface Claim {
   readonly token: string;
   /** The key that exists while the job is locked. */

@@ -115,7 +115,7 @@ export class Keys {
 
   /** Returns the keys whose changes can give work to an idle worker. */
   wakers(isBlocked: boolean): Span {
-    if (isBlocked) return { start: this.active, end: this.index('delayed') };
+    if (isBlocked) return { start: this.active, end: this.waiting };
     return { start: this.config, end: below(this.waiting).end };
   }
 

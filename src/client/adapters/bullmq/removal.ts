@@ -34,8 +34,8 @@ export async function remove(tx: Transaction, keys: Keys, job: Job): Promise<voi
 }
 
 /**
- * Removes a job as `clean` and `drain` do. Returns the id of its parent if that is in the same queue
- * and has now lost its last child. The caller must discard that one, too.
+ * Removes a job as `clean` and `drain` do. Returns the id of its parent if that is in the same
+ * queue and has now lost its last child. The caller must discard that one, too.
  */
 export async function discard(tx: Transaction, keys: Keys, job: Job): Promise<string | undefined> {
   await freeDeduplication(tx, keys, job.deduplicationId, job.id);

@@ -11,7 +11,7 @@ import type { Keys } from './keys.js';
 const NAMESPACE = 'bullmq';
 const MOST_HEADS = 1024;
 
-/** What the queues and workers of one `bullmqBackend` share. It holds nothing that needs closing. */
+/** What the queues and workers of one `bullmqBackend` share. It needs no closing. */
 export class Store implements Storage {
   readonly id = randomBytes(9).toString('base64url');
   readonly namespace: OrderedNamespace<string>;

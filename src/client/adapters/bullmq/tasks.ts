@@ -45,15 +45,15 @@ export interface Progress {
   orphan?: { readonly queue: string; readonly id: string } | undefined;
 }
 
-/** Reads the jobs of the tasks with few requests. */
-export function loadTasks(tx: Transaction, root: Keys, tasks: readonly Task[]): Promise<void> {
+/** Returns the keys that the tasks will read, so that few requests can load them. */
+export function keysOfTasks(root: Keys, tasks: readonly Task[]): string[] {
   const keysOf = (task: Task): string[] => {
     const keys = root.of(task.queue);
     if (task.type === 'add') return [];
     if (task.type === 'detach') return [keys.job(task.child.id), ...keysOfParent(keys, task.child)];
     return keysOfJob(keys, task.type === 'remove' ? task.id : keys.idIn(task.place));
   };
-  return tx.load(tasks.flatMap(keysOf));
+  return tasks.flatMap(keysOf);
 }
 
 export function isDone(tasks: readonly Task[], { results, orphan }: Progress): boolean {

@@ -1,0 +1,150 @@
+import { once } from 'node:events';
+
+import { expect, test } from '@jest/globals';
+
+import { withTransaction } from '../../../src/client/adapters/bullmq.js';
+import { connect } from '../../../src/client/index.js';
+import { sharedCluster, unique } from '../../support/shared-cluster.js';
+import { jobsOf, numbers, processWith, stage, until } from './stage.js';
+
+test('one worker process runs jobs by priority, and then in the order of all producers', async () => {
+  const queues = [processWith().queue(), processWith().queue()];
+  await queues[0]!.add('job', 'last', { priority: 2 });
+  await queues[0]!.add('job', 'urgent', { priority: 1 });
+  for (const at of numbers(30)) await queues[at % 2]!.add('job', at);
+  await queues[0]!.add('job', 'first', { lifo: true });
+  const ran: unknown[] = [];
+  processWith().worker((job) => ran.push(job.data), { concurrency: 4 });
+  await until(() => ran.length === 33);
+  expect(ran).toEqual(['first', ...numbers(30), 'urgent', 'last']);
+});
+
+test('four processes add and run each job once, and keep the newest finished ones', async () => {
+  const ran: string[] = [];
+  const all = numbers(4).map(() => processWith());
+  const added = await Promise.all(all.map((one) => one.queue().addBulk(jobsOf(300))));
+  const options = { concurrency: 8, removeOnComplete: { count: 10 } };
+  const workers = all.map((one) => one.worker((job) => ran.push(job.id!), options));
+  await until(() => ran.length >= 1200);
+  await Promise.all(workers.map((worker) => worker.close()));
+  expect(new Set(ran).size).toBe(1200);
+  expect(ran.toSorted()).toEqual(added.flatMap((jobs) => jobs.map(({ id }) => id!)).toSorted());
+  expect(await stage.keys.count({ prefix: 'bullmq/queue/bull:q/job/' })).toBe(10);
+});
+
+test('a delayed job is retried with backoff, and its events, log and metrics follow', async () => {
+  const app = processWith();
+  const [queue, events, seen] = [app.queue(), app.events(), [] as string[]];
+  for (const name of ['delayed', 'active', 'completed'] as const) {
+    events.on(name, () => seen.push(name));
+  }
+  await events.waitUntilReady();
+  const job = await queue.add('job', 1, { delay: 20, attempts: 2, backoff: 20 });
+  const run = async (one: typeof job): Promise<string> => {
+    await one.log(`attempt ${one.attemptsMade}`);
+    if (one.attemptsMade === 0) throw new Error('not yet');
+    return 'done';
+  };
+  app.worker(run, { metrics: { maxDataPoints: 5 } });
+  await until(() => seen.includes('completed'));
+  expect(seen).toEqual(['delayed', 'active', 'delayed', 'active', 'completed']);
+  expect(await queue.getJobLogs(job.id!)).toEqual({ logs: ['attempt 0', 'attempt 1'], count: 2 });
+  expect(await queue.getCompleted()).toMatchObject([{ returnvalue: 'done', attemptsMade: 2 }]);
+  expect((await queue.getMetrics('completed')).meta.count).toBe(1);
+  expect(await queue.getWorkersCount()).toBe(1);
+});
+
+test('a deduplication id admits one job of several processes', async () => {
+  const queues = numbers(3).map(() => processWith().queue());
+  const options = { deduplication: { id: 'same' } };
+  const jobs = await Promise.all(queues.map((queue) => queue.add('job', 1, options)));
+  expect(new Set(jobs.map(({ id }) => id)).size).toBe(1);
+  expect(await queues[0]!.count()).toBe(1);
+});
+
+test('a job whose lock expires runs again, and its first worker cannot finish it', async () => {
+  await processWith().queue().add('job', 1);
+  const job = await processWith().worker(null, { lockDuration: 50 }).getNextJob('token');
+  const second = processWith().worker(() => 'second', { stalledInterval: 50 });
+  expect((await once(second, 'completed'))[0]).toMatchObject({ stalledCounter: 1 });
+  await expect(job.moveToCompleted('first', 'token')).rejects.toThrow(/Missing lock/);
+});
+
+test.each(['rate limit', 'concurrency'])('a global %s holds for all processes', async (kind) => {
+  const queue = processWith().queue();
+  await (kind === 'concurrency' ? queue.setGlobalConcurrency(2) : queue.setGlobalRateLimit(2, 1e6));
+  await queue.addBulk(jobsOf(5));
+  const workers = numbers(4).map(() => processWith().worker(null));
+  const jobs = await Promise.all(workers.map((one) => one.getNextJob('token', { block: false })));
+  expect(jobs.filter(Boolean)).toHaveLength(2);
+});
+
+test('a scheduler adds jobs up to its limit', async () => {
+  const app = processWith();
+  const queue = app.queue();
+  await queue.upsertJobScheduler('tick', { every: 30, limit: 3 });
+  app.worker(() => 1);
+  await until(async () => (await queue.getCompletedCount()) === 3);
+  expect(await queue.getJobSchedulers()).toMatchObject([{ key: 'tick', iterationCount: 3 }]);
+  expect(await queue.count()).toBe(0);
+});
+
+test('a job and a write happen together or not at all', async () => {
+  const queue = processWith().queue();
+  const order = (key: string, value: string, jobId: string) =>
+    withTransaction({ if: [{ key, exists: false }], do: [{ set: key, value }] }, { jobId });
+  const outcomes = await Promise.allSettled([
+    queue.add('job', 1, order('a', 'first', 'one')),
+    queue.add('job', 2, order('a', 'unmet', 'two')),
+    queue.add('job', 3, order('b', 'duplicate', 'one')),
+    queue.addBulk([...jobsOf(300), { name: 'job', data: 4, opts: order('c', 'large', 'four') }]),
+  ]);
+  const codes = outcomes.map((one) => (one.status === 'rejected' ? one.reason.code : 'added'));
+  expect(codes).toEqual(['added', 'CONDITION_NOT_MET', 'CONDITION_NOT_MET', 'TOO_LARGE']);
+  expect(await stage.keys.getr(['a', 'b', 'c'])).toMatchObject([{ value: 'first' }, null, null]);
+  expect(await queue.getWaiting()).toMatchObject([{ id: 'one', data: 1 }]);
+});
+
+test('large jobs run, and a job, an id or a result beyond the limit is refused whole', async () => {
+  const app = processWith();
+  const [queue, data] = [app.queue(), 'x'.repeat(900_000)];
+  for (const wrong of [{ data: data + data }, { data: 1, opts: { jobId: 'x'.repeat(5000) } }]) {
+    const adding = queue.addBulk([...jobsOf(200), { name: 'job', ...wrong }]);
+    await expect(adding).rejects.toMatchObject({ code: 'TOO_LARGE' });
+  }
+  expect(await queue.count()).toBe(0);
+  await queue.addBulk(numbers(5).map((at) => ({ name: String(at), data })));
+  app.worker((job) => (job.name === '0' ? data : 1), { concurrency: 5 });
+  await until(async () => (await queue.getJobCountByTypes('completed', 'failed')) === 5);
+  const failedReason = expect.stringMatching(/result of job 1 does not fit/);
+  expect(await queue.getFailed()).toMatchObject([{ failedReason }]);
+});
+
+test('a namespace that is not ordered is refused', async () => {
+  const queue = processWith(undefined, stage.kvs.text() as never).queue();
+  await expect(queue.add('job', 1)).rejects.toThrow(/needs an ordered namespace/);
+});
+
+test('a user needs only the rights for the prefix', async () => {
+  const { leaderAddress: addresses, certsDir: directory } = await sharedCluster('tls');
+  const root = await connect({ addresses, tls: { directory, user: 'root' }, timeoutMs: 60_000 });
+  const name = unique('jobs');
+  await root.admin.namespaces.create(name, { kind: 'ordered' });
+  await root.admin.users.grant(name, {
+    namespace: name,
+    prefix: 'bullmq/',
+    read: true,
+    write: true,
+  });
+  const token = await root.admin.tokens.create(name);
+  const kvs = await connect({ addresses, tls: { directory }, token, timeoutMs: 60_000 });
+  const app = processWith(undefined, kvs.namespace(name, { kind: 'ordered' }).text());
+  const [queue, events, worker] = [app.queue(), app.events(), app.worker(() => 'done')];
+  try {
+    const jobs = await queue.addBulk(jobsOf(150));
+    expect(await jobs.at(-1)!.waitUntilFinished(events)).toBe('done');
+  } finally {
+    await Promise.all([queue, events, worker].map((one) => one.close()));
+    await Promise.all([kvs.close(), root.close()]);
+  }
+});
