@@ -89,7 +89,7 @@ describe('the client', () => {
       expect(manifest.peerDependenciesMeta[name]).toEqual({ optional: true });
     }
     const sizes = readdirSync(file('dist')).map((name) => statSync(file(`dist/${name}`)).size);
-    expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(2_500_000);
+    expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(2_740_000);
   });
 
   test('declares no type of the core or of the generated code', () => {

@@ -114,7 +114,8 @@ test('large jobs run, and a job, an id or a result beyond the limit is refused w
   }
   expect(await queue.count()).toBe(0);
   await queue.addBulk(numbers(5).map((at) => ({ name: String(at), data })));
-  app.worker((job) => (job.name === '0' ? data : 1), { concurrency: 5 });
+  const worker = app.worker((job) => (job.name === '0' ? data : 1), { concurrency: 5 });
+  expect((await once(worker, 'error'))[0]).toMatchObject({ code: 'TOO_LARGE' });
   await until(async () => (await queue.getJobCountByTypes('completed', 'failed')) === 5);
   const failedReason = expect.stringMatching(/result of job 1 does not fit/);
   expect(await queue.getFailed()).toMatchObject([{ failedReason }]);

@@ -1,11 +1,12 @@
-// Queues and workers of the real BullMQ, in a namespace of the shared cluster.
+// Queues and workers of the real BullMQ, on one server, as an ordered namespace has one primary.
 import { afterAll, afterEach, beforeAll, beforeEach } from '@jest/globals';
 import * as bullmq from 'bullmq';
 
 import { bullmqBackend } from '../../../src/client/adapters/bullmq.js';
-import { connect, type KvsClient, type OrderedNamespace } from '../../../src/client/index.js';
+import type { KvsClient, OrderedNamespace } from '../../../src/client/index.js';
 import { waitFor } from '../../../src/embedded/daemon.js';
-import { sharedCluster, unique } from '../../support/shared-cluster.js';
+import { type TestCluster, testCluster } from '../../../src/embedded/testing.js';
+import { unique } from '../../support/shared-cluster.js';
 
 type Transact = OrderedNamespace<string>['transact'];
 /** Replaces a call of `transact`. `send` carries it out. */
@@ -15,17 +16,19 @@ const connection = {};
 /** `keys`: a prefix of the namespace that only the running test uses. */
 export const stage = {} as { kvs: KvsClient; keys: OrderedNamespace<string> };
 const opened: { close(force?: boolean): Promise<void> }[] = [];
-const namespace = unique('jobs');
+const namespace = 'jobs';
+let cluster: TestCluster;
 
 beforeAll(async () => {
-  stage.kvs = await connect((await sharedCluster()).leaderAddress, { timeoutMs: 60_000 });
+  cluster = await testCluster();
+  stage.kvs = await cluster.connect({ timeoutMs: 60_000 });
   await stage.kvs.admin.namespaces.create(namespace, { kind: 'ordered' });
 }, 120_000);
 beforeEach(() => {
   stage.keys = stage.kvs.namespace(namespace, { kind: 'ordered' }).text(`${unique('test')}/`);
 });
 afterEach(() => Promise.all(opened.splice(0).map((one) => one.close(true))));
-afterAll(() => stage.kvs.close());
+afterAll(() => cluster.close());
 
 export const numbers = (length: number): number[] => Array.from({ length }, (_, at) => at);
 export const jobsOf = (count: number) => numbers(count).map((data) => ({ name: 'job', data }));

@@ -6,7 +6,7 @@ import { Code } from '../../../core/common/codes.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
 import { add, type Added, newJob, objectionTo } from './adding.js';
 import { performAtOnce } from './bulk.js';
-import { hasCode, notMet, refusal, Refusal, tooLarge } from './errors.js';
+import { isOversized, notMet, refusal, Refusal, tooLarge } from './errors.js';
 import { Events } from './events.js';
 import { Finishing } from './finishing.js';
 import type { Dependency } from './flows.js';
@@ -255,7 +255,7 @@ export class Backend extends Finishing implements IQueueBackend {
     try {
       return await this.run(operation, { bytes });
     } catch (error) {
-      if (!hasCode(error, 'TOO_LARGE')) throw error;
+      if (!isOversized(error)) throw error;
       const what = `${tasks.length} jobs and the writes exceed one transaction (${error.message})`;
       throw tooLarge(what, 'add one job with the writes, and let it add the others');
     }

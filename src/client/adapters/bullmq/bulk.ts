@@ -12,7 +12,7 @@ import { randomBytes } from 'node:crypto';
 
 import { Code } from '../../../core/common/codes.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
-import { hasCode } from './errors.js';
+import { isOversized } from './errors.js';
 import { below, type Keys } from './keys.js';
 import type { Store } from './store.js';
 import {
@@ -110,7 +110,7 @@ export class Bulk {
         const needs = { bytes, keys: keysOfTasks(this.keys, chunk) };
         return await producers.run((tx) => performAtOnce(tx, this.keys, chunk, options), needs);
       } catch (error) {
-        if (!hasCode(error, 'TOO_LARGE')) throw error;
+        if (!isOversized(error)) throw error;
       }
     }
     await this.storeChunk(chunk, bytes, options);
