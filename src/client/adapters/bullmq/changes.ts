@@ -25,6 +25,8 @@ export interface GivenJob {
   readonly id?: string;
 }
 
+const unlessEmpty = (json: string): string | undefined => (json === '{}' ? undefined : json);
+
 /** The methods that change one job, one scheduler, or the settings of the queue. */
 export class Changes extends Queries {
   promote(id: string): Promise<void> {
@@ -120,9 +122,8 @@ export class Changes extends Queries {
     repeat: RepeatableOptions,
     options: JobsOptions,
   ): Promise<[string, number]> {
-    const given = (json: string): string | undefined => (json === '{}' ? undefined : json);
-    const [offset, opts] = [repeat.offset ?? undefined, given(JSON.stringify(template))];
-    const wanted = { ...repeat, next, offset, data: given(data), opts };
+    const [offset, opts] = [repeat.offset ?? undefined, unlessEmpty(JSON.stringify(template))];
+    const wanted = { ...repeat, next, offset, data: unlessEmpty(data), opts };
     const bytes = data.length;
     return this.run((tx) => upsertScheduler(tx, this.queue, id, wanted, options), { bytes });
   }
