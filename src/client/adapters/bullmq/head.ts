@@ -115,7 +115,7 @@ export class Head implements Observer {
     if (key === undefined) return null;
     tx.note(`taken ${keys.name}`);
     const version = this.waiting.get(key);
-    if (version !== undefined) tx.require(key, { key, version });
+    if (version !== undefined) tx.expect(key, { key, version });
     this.requireNoNewKey(tx, keys.waiting, key);
     tx.delete(key);
     return keys.idIn(key);
@@ -145,7 +145,7 @@ export class Head implements Observer {
   /** A retry needs no such condition, because its keys were read after its calls began. */
   private requireNoNewKey(tx: Transaction, start: string, end: string): void {
     if (tx.attempts.conflicts > 0) return;
-    tx.require(start, { start, end, version: { less: this.revision + 1 } });
+    tx.expect(start, { start, end, version: { less: this.revision + 1 } });
   }
 
   private dueIn(key: string): number {

@@ -46,7 +46,7 @@ async function countInWindow(tx: Transaction, keys: Keys): Promise<number> {
 export async function maxedAt(tx: Transaction, keys: Keys, most: number): Promise<number> {
   const { keys: active, revision } = await tx.scan(below(keys.active));
   if (active.length >= most) return revision;
-  tx.require(keys.active, { prefix: keys.active, created: { less: revision + 1 } });
+  tx.expect(keys.active, { prefix: keys.active, created: { less: revision + 1 } });
   return 0;
 }
 

@@ -167,7 +167,7 @@ export class Transaction {
   }
 
   /** Adds a condition, or replaces the one of that name. */
-  require(name: string, condition: Condition<string>): void {
+  expect(name: string, condition: Condition<string>): void {
     this.put(this.conditions, name, condition);
   }
 
