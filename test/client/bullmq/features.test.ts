@@ -148,4 +148,4 @@ test('a user needs only the rights for the prefix', async () => {
     await Promise.all([queue, events, worker].map((one) => one.close()));
     await Promise.all([kvs.close(), root.close()]);
   }
-});
+}, 180_000); // It may have to start the shared cluster with TLS.
