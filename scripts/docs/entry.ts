@@ -1,4 +1,3 @@
-/** @module API reference */
 export * from '../../src/client/index.js';
 export * from '../../src/embedded/index.js';
 export * from '../../src/embedded/testing.js';

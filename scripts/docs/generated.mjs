@@ -10,7 +10,7 @@ import { described, fieldName } from '../../dist/wire/check.js';
 import { FIELDS } from '../../dist/wire/gen/fields.js';
 import { RANGES } from '../../dist/wire/ranges.js';
 
-const ROOT = resolve(import.meta.dirname, '../..');
+export const ROOT = resolve(import.meta.dirname, '../..');
 const NOTE = /^> `make docs` inserts .*$/gm;
 
 const table = (head, rows) =>

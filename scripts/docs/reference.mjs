@@ -1,13 +1,13 @@
 // Reads the public declarations and their docstrings with TypeDoc. It needs no build.
-import { join, resolve } from 'node:path';
+import { appendFileSync, existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { basename, join } from 'node:path';
 import process from 'node:process';
+import { fileURLToPath } from 'node:url';
 
 import { Application, Comment, CommentTag, Converter, ReflectionKind } from 'typedoc';
 
-export const ROOT = resolve(import.meta.dirname, '../..');
-
 /** The sections of the reference, with their files in src. */
-export const SECTIONS = {
+const SECTIONS = {
   Connecting: ['client/connect.ts', 'client/api/client.ts', 'client/api/calls.ts'],
   'Reading and writing': ['client/api/namespace.ts'],
   'Entries, scans and watches': ['client/api/entries.ts'],
@@ -56,8 +56,7 @@ function arrange({ project, logger }) {
   for (const signature of project.getReflectionsByKind(ConstructorSignature)) {
     delete signature.comment;
   }
-  const { children, childrenIncludingDocuments } =
-    project.getChildByName(['API reference']) ?? project;
+  const { children, childrenIncludingDocuments } = project;
   childrenIncludingDocuments.sort((a, b) => rankOf(a) - rankOf(b));
   for (const one of children) {
     checkDocstrings(one, logger);
@@ -70,11 +69,12 @@ function arrange({ project, logger }) {
   }
 }
 
-/** Returns TypeDoc with these further options, and the project after `extend` has added to it. */
-export async function convert(options, extend = () => {}) {
+/** Returns TypeDoc with these further options, and the project that it has read. */
+export async function convert(options = {}) {
   const app = await Application.bootstrapWithPlugins({
     entryPoints: [join(import.meta.dirname, 'entry.ts')],
     tsconfig: join(import.meta.dirname, 'tsconfig.json'),
+    readme: 'none',
     // `make check` checks the types with the project's own compiler.
     skipErrorChecking: true,
     disableSources: true,
@@ -83,10 +83,7 @@ export async function convert(options, extend = () => {}) {
     logLevel: 'Warn',
     ...options,
   });
-  app.converter.on(Converter.EVENT_RESOLVE_BEGIN, (context) => {
-    arrange(context);
-    extend(context);
-  });
+  app.converter.on(Converter.EVENT_RESOLVE_BEGIN, arrange);
   const project = await app.convert();
   app.validate(project);
   return { app, project };
@@ -95,4 +92,42 @@ export async function convert(options, extend = () => {}) {
 /** Exits with 1 if TypeDoc has printed a warning or an error. */
 export function exitOnWarning({ logger }) {
   if (logger.hasErrors() || logger.hasWarnings()) process.exit(1);
+}
+
+/** These headings repeat in every member. As headings, each would be a result of the search. */
+const LABELS = /^#+ (Call Signature|Example|Extend(?:s|ed by)|(?:Type )?Parameters|Returns)$/gm;
+
+const pageOf = (name) => name.replace(/(?<=[a-z])[A-Z]/g, '-$&').toLowerCase();
+
+/** Writes a page in Markdown for each export to a folder. Returns their list, by section. */
+export async function writeReference(folder) {
+  const out = join(folder, 'by-kind');
+  const { app, project } = await convert({
+    plugin: [fileURLToPath(import.meta.resolve('typedoc-plugin-markdown'))],
+    out,
+    hidePageHeader: true,
+    hideBreadcrumbs: true,
+    useCodeBlocks: true,
+    expandParameters: true,
+    parametersFormat: 'table',
+    useHTMLEncodedBrackets: true,
+    pageTitleTemplates: { member: '{name}' },
+  });
+  await app.generateOutputs(project);
+  exitOnWarning(app);
+  // The plugin has a folder for each kind of declaration, which would lengthen the addresses.
+  const read = (path) =>
+    readFileSync(join(out, path), 'utf8')
+      .replace(/\]\((?:[\w.-]+\/)*(\w+)\.md/g, (_, name) => `](/api/${pageOf(name)}`)
+      .replace(LABELS, '**$1**')
+      .replace(/^\*\*\*$/gm, '');
+  for (const path of readdirSync(out, { recursive: true }).toSorted()) {
+    if (!/\/.*\.md$/.test(path)) continue;
+    const page = join(folder, `${pageOf(basename(path, '.md'))}.md`);
+    // Exports such as `testCluster` and `TestCluster` share a page.
+    appendFileSync(page, existsSync(page) ? `\n#${read(path)}` : read(path));
+  }
+  const list = read('README.md').replace(/^# .*/, '');
+  rmSync(out, { recursive: true });
+  return [...new Set(list.split('\n'))].join('\n');
 }

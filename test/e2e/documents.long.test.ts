@@ -57,19 +57,22 @@ test('the first commands of the README print what their comments say', async () 
   }
 });
 
-test.each(['docs/README.md', 'docs/first-program.md', 'docs/nodejs.md', 'docs/causal.md'])(
-  'the examples in %s print what their comments say',
-  async (page) => {
-    const cluster = await startCluster(3);
-    const program = examplesIn(page).join('\n');
-    const directory = projectWith('example.mts', patient(program));
-    compile(directory, 'example.mts', 'nodenext');
-    const env = { PATH: process.env['PATH'], KVS_URL: `kvs://${cluster.leaderAddress}` };
-    const { stdout } = await run(process.execPath, ['example.mjs'], { cwd: directory, env });
-    const said = Array.from(program.matchAll(/console\.log\(.*; \/\/ (.*\n)/g), ([, line]) => line);
-    expect(stdout).toBe(said.join(''));
-  },
-);
+test.each([
+  'scripts/docs/home.md',
+  'docs/README.md',
+  'docs/first-program.md',
+  'docs/nodejs.md',
+  'docs/causal.md',
+])('the examples in %s print what their comments say', async (page) => {
+  const cluster = await startCluster(3);
+  const program = examplesIn(page).join('\n');
+  const directory = projectWith('example.mts', patient(program));
+  compile(directory, 'example.mts', 'nodenext');
+  const env = { PATH: process.env['PATH'], KVS_URL: `kvs://${cluster.leaderAddress}` };
+  const { stdout } = await run(process.execPath, ['example.mjs'], { cwd: directory, env });
+  const said = Array.from(program.matchAll(/console\.log\(.*; \/\/ (.*\n)/g), ([, line]) => line);
+  expect(stdout).toBe(said.join(''));
+});
 
 test.each(['kvs-viewleader', 'kvs-server', 'kvs-client'])(
   'docs/configuration.md has the options of %s',

@@ -18,6 +18,7 @@ import {
   ratiosOf,
   readResults,
   type Result,
+  type Results,
   type Sample,
   samplesOf,
   valueOf,
@@ -71,7 +72,27 @@ test('a new result replaces only its rows, and the page names the source of each
   expect(page).toContain('| two | 60 | 90 | **0.667×** |');
 });
 
-test('the page begins with the throughput by the number of servers, and its ratios', () => {
+test('the page begins with three figures, which follow the results', () => {
+  const headlines = (results: Results) => pageOf(results).split('\n\n')[1]!;
+  expect(headlines(SAVED).match(/^- \*\*\d/gm)).toHaveLength(3);
+  const of = (samples: Sample[]) => [{ ...resultOf('a'), extent: 'on 5,000 records', samples }];
+  const text = headlines({
+    millions: of(
+      rowOf('writes, 64 in flight', { kvs: { perSecond: 900 }, etcd: { perSecond: 600 } }),
+    ),
+    'scale-out': of(
+      rowOf('set', { '3 servers': { perSecond: 10 }, '6 servers': { perSecond: 17 } }),
+    ),
+    join: of(
+      rowOf('a server joins and receives its buckets', {
+        '3 servers': { seconds: 8, failed: 2 },
+      }),
+    ),
+  });
+  expect(text.match(/\d[\d,.]*\b/g)).toEqual(['900', '1.5', '1.7', '8', '5,000', '2']);
+});
+
+test('the first section has the throughput by the number of servers, and its ratios', () => {
   const samples = Object.entries({
     set: [100, 200],
     'setr of random keys': [90, 45],

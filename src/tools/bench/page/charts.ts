@@ -7,23 +7,23 @@ import { ROOT } from '../machine.js';
 import { namesIn, type Sample, valueOf } from '../results.js';
 import type { Section } from './sections.js';
 
-/** Each has a background, because a site's theme may differ from that of the browser. */
+/** The colours of the console. Each has a background, because a page's theme may be the other. */
 export const THEMES = {
   light: {
     background: '#ffffff',
-    text: '#1f2328',
-    bars: ['#0969da', '#bc4c00', '#6e7781', '#1a7f37'],
+    text: '#1a1f2b',
+    bars: ['#2f5fd0', '#975a00', '#5d6577', '#13744a'],
   },
   dark: {
-    background: '#0d1117',
-    text: '#e6edf3',
-    bars: ['#4493f8', '#f0883e', '#9198a1', '#3fb950'],
+    background: '#181c25',
+    text: '#e6e9f0',
+    bars: ['#7ea6ff', '#f0b34e', '#9aa3b5', '#52cc92'],
   },
 } as const;
 export type Theme = keyof typeof THEMES;
 
-/** In pixels. `labels`: the width for the names of the rows. */
-const SIZE = { width: 820, labels: 340, top: 44, bottom: 8, bar: 13, gap: 10 } as const;
+/** In pixels. The name of a row is in the gap above its bars, so that a chart fits a telephone. */
+const SIZE = { width: 420, margin: 12, top: 72, bar: 16, gap: 30 } as const;
 
 export interface Chart {
   readonly name: string;
@@ -43,14 +43,19 @@ interface Library {
 }
 
 export function chartsOf({ charts = [] }: Section, all: readonly Sample[]): Chart[] {
-  return charts.flatMap(({ name, title, figure, rows: pattern }) => {
+  return charts.flatMap(({ name, title, figure, rows: pattern, isRelative }) => {
     const samples = all.filter((one) => figure in one.figures && (pattern?.test(one.row) ?? true));
     const rows = namesIn(samples, 'row');
     const sides = namesIn(samples, 'side').map((side) => {
-      return { name: side, values: rows.map((row) => valueOf(samples, { row, side, figure })) };
+      const values = rows.map((row) => {
+        const value = valueOf(samples, { row, side, figure });
+        const base = valueOf(samples, { row, side: samples[0]!.side, figure });
+        return isRelative ? value && base && value / base : value;
+      });
+      return { name: side, values };
     });
     const better = `${isMoreBetter(figure) ? 'more' : 'less'} is better`;
-    const whole = `${title}: ${FIGURES[figure]} (${better})`;
+    const whole = isRelative ? title : `${title}: ${FIGURES[figure]} (${better})`;
     return rows.length > 0 ? [{ name, title: whole, rows, sides }] : [];
   });
 }
@@ -63,19 +68,37 @@ export function fileOf({ name }: Chart, theme: Theme): string {
 export function svgOf({ title, rows, sides }: Chart, theme: Theme): string {
   const echarts = createRequire(join(ROOT, 'scripts/docs/package.json'))('echarts') as Library;
   const { background, text: color, bars } = THEMES[theme];
-  const { width, labels, top, bottom, bar, gap } = SIZE;
-  const height = top + bottom + rows.length * (sides.length * bar + gap);
+  const { width, margin, top, bar, gap } = SIZE;
+  const height = top + rows.length * (sides.length * bar + gap);
   const chart = echarts.init(null, null, { renderer: 'svg', ssr: true, width, height });
   chart.setOption({
     animation: false,
     backgroundColor: background,
     color: bars,
     textStyle: { fontFamily: 'Helvetica, Arial, sans-serif' },
-    title: { text: title, left: 8, top: 8, textStyle: { color, fontSize: 15 } },
-    legend: { right: 8, top: 10, itemGap: 16, textStyle: { color } },
-    grid: { left: labels, right: 60, top, bottom, outerBoundsMode: 'none' },
+    title: {
+      text: title,
+      left: margin,
+      top: margin,
+      padding: 0,
+      textStyle: { color, fontSize: 15 },
+    },
+    legend: { left: margin, top: 38, padding: 0, itemWidth: 14, textStyle: { color } },
+    grid: { left: margin, right: 64, top, bottom: 0, outerBoundsMode: 'none' },
     xAxis: { show: false, max: 'dataMax' },
-    yAxis: { data: rows, inverse: true, axisLabel: { color, interval: 0 } },
+    yAxis: {
+      data: rows,
+      inverse: true,
+      axisLine: { show: false },
+      axisLabel: {
+        color,
+        interval: 0,
+        inside: true,
+        margin: 0,
+        verticalAlign: 'bottom',
+        padding: [0, 0, (sides.length * bar) / 2 + 4, 0],
+      },
+    },
     series: sides.map(({ name, values }) => ({
       name,
       type: 'bar',
@@ -83,7 +106,7 @@ export function svgOf({ title, rows, sides }: Chart, theme: Theme): string {
       silent: true,
       barWidth: bar,
       barGap: 0,
-      label: { show: true, position: 'right', color, fontSize: 11, formatter: labelOf },
+      label: { show: true, position: 'right', color, fontSize: 12, formatter: labelOf },
     })),
   });
   const svg = chart.renderToSVGString();

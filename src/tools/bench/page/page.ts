@@ -9,14 +9,13 @@ import { namesIn, type Result, type Results, type Sample, samplesOf } from '../r
 import { SCENARIOS } from '../scenarios.js';
 import { markdown, tableByFigure, tableBySide } from '../tables.js';
 import { type Chart, chartsOf, fileOf, svgOf, type Theme, THEMES } from './charts.js';
+import { anchorOf, headlinesOf } from './headlines.js';
 import { LOSS_PERCENT, LOSSES_HEAD, lossesOf } from './losses.js';
 import { LEADING, type Section, SECTIONS } from './sections.js';
 
-const INTRODUCTION = `# Benchmarks
-
-This page shows how kvs grows with servers and data, and [where it loses](#where-kvs-loses). Servers
-and load share [one machine](#machines), so compare figures only within a section.
-\`kvs-client bench\` measures your own cluster.`;
+const INTRODUCTION = `This page shows how kvs grows with servers and data, and
+[where it loses](#where-kvs-loses). Servers and load share [one machine](#machines), so compare
+figures only within a section. \`kvs-client bench\` measures your own cluster.`;
 
 const METHOD = `Unless a section says otherwise, each system has three members with default
 settings, and
@@ -56,8 +55,8 @@ export function pageOf(results: Results): string {
   const shown = shownOf(results);
   const machines = [...new Set(shown.flatMap(({ name }) => results[name]!.map(machineOf)))];
   const labelOf = (machine: string): string => `machine ${machines.indexOf(machine) + 1}`;
-  const losses = shown.flatMap(({ title, section, samples }) => {
-    const link = `[${title}](#${title.toLowerCase().replaceAll(' ', '-')})`;
+  const losses = shown.flatMap(({ name, title, section, samples }) => {
+    const link = `[${title}](${anchorOf(name)})`;
     return lossesOf(section, samples).map((cells, at) => [at === 0 ? link : '', ...cells]);
   });
   const partsOf = ({ name, title, section, samples }: Shown): string[] =>
@@ -72,6 +71,8 @@ export function pageOf(results: Results): string {
     ].flat();
   const list = machines.map((machine, at) => `${at + 1}. ${machine}`).join('\n');
   const parts = [
+    '# Benchmarks',
+    headlinesOf(results),
     INTRODUCTION,
     ...shown.filter(({ name }) => name in LEADING).flatMap(partsOf),
     LOSSES,

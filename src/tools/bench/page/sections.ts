@@ -5,8 +5,16 @@ import type { Figure } from '../figures.js';
 export interface Section {
   /** What a reader must know to judge the figures, in Markdown. */
   readonly notes: string;
-  /** Each has a bar for each side of the rows that match. `name` is that of its files. */
-  readonly charts?: readonly { name: string; title: string; figure: Figure; rows?: RegExp }[];
+  /** Each has a bar for each side of the rows that match. */
+  readonly charts?: readonly {
+    /** The name of its files. */
+    name: string;
+    title: string;
+    figure: Figure;
+    rows?: RegExp;
+    /** True if the bars of a row are divided by its first one. */
+    isRelative?: boolean;
+  }[];
   /** The figures of the table. It has a column for each side, or for each figure if one side. */
   readonly table?: readonly Figure[];
   /** The rows that the table leaves out. */
@@ -27,10 +35,14 @@ apply to real machines. A \`setr\` writes two keys, which are random or share a
 [shared the role](placement.md#teams) of its primary. The clusters run one after the other, and the
 ratios are those of the medians.`,
     charts: [
-      { name: 'scale-out-set', title: 'set', figure: 'perSecond', rows: /^set$/ },
-      { name: 'scale-out-setr', title: 'setr', figure: 'perSecond', rows: /^setr/ },
-      { name: 'scale-out-get', title: 'get', figure: 'perSecond', rows: /^get/ },
+      {
+        name: 'growth',
+        title: 'Throughput as a multiple of 3 servers',
+        figure: 'perSecond',
+        isRelative: true,
+      },
     ],
+    table: ['perSecond'],
     others: ['3 servers'],
     compared: ['perSecond'],
   },

@@ -1,0 +1,24 @@
+// The options of MiniSearch. VitePress sends the source text of these functions to the browser, so
+// they cannot use anything outside of themselves.
+
+export const miniSearch = {
+  options: {
+    // The index has "two-phase" and its parts. A query has only the whole, so it finds no "two".
+    tokenize: (text, field) =>
+      (text.match(/\w+(?:-\w+)*/g) ?? []).flatMap((word) =>
+        field && /[-_]/.test(word) ? [word, ...word.split(/[-_]/)] : word,
+      ),
+    // Drops the filler words of questions, and the s of a plural.
+    processTerm: (term) =>
+      /^(?:an?|and|are|can|do|does|for|how|i|in|is|it|my|of|on|the|to|what|with)$/i.test(term)
+        ? null
+        : term.toLowerCase().replace(/(?<=\w{2}[^s])s$/, ''),
+  },
+  searchOptions: {
+    boost: { title: 4, text: 2, titles: 1 },
+    fuzzy: (term) => term.length > 5 && 1,
+    // Short sections score highest, so members of the API and decisions would precede the guides.
+    boostDocument: (id) =>
+      /^\/(?:api|decisions|project)\//.test(id) ? 0.4 : id.startsWith('/internals/') ? 0.7 : 1,
+  },
+};

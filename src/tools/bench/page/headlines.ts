@@ -1,0 +1,36 @@
+// The three figures with which docs/benchmarks.md begins.
+import { type Figure, quantile, threeDigits } from '../figures.js';
+import { ratiosOf, type Results, samplesOf, valueOf } from '../results.js';
+import { SCENARIOS } from '../scenarios.js';
+
+/** Returns the link to the section of a scenario. */
+export function anchorOf(scenario: string): string {
+  return `#${SCENARIOS[scenario]!.title.toLowerCase().replaceAll(' ', '-')}`;
+}
+
+/** Returns a list in Markdown. It leaves out a line whose results are missing. */
+export function headlinesOf(results: Results): string {
+  const of = (scenario: string, row: string, side: string, figure: Figure): number =>
+    valueOf(samplesOf(results, scenario), { row, side, figure }) ?? NaN;
+
+  const writes = { row: 'writes, 64 in flight', side: 'kvs', figure: 'perSecond' } as const;
+  const rate = threeDigits(of('millions', writes.row, writes.side, writes.figure));
+  const ratios = ratiosOf(samplesOf(results, 'millions'), writes, 'etcd');
+  const toEtcd = threeDigits(ratios.length > 0 ? quantile(ratios, 0.5) : NaN);
+  const sets = (side: string): number => of('scale-out', 'set', side, 'perSecond');
+  const growth = threeDigits(sets('6 servers') / sets('3 servers'));
+  const join = (figure: Figure): string =>
+    threeDigits(of('join', 'a server joins and receives its buckets', '3 servers', figure));
+  const records = /[\d,]+ records/.exec(results['join']?.[0]?.extent ?? '')?.[0];
+
+  return [
+    `- **${rate} writes/s** on three servers, each write on the disk of all three. That is
+  [${toEtcd} times the rate of etcd](${anchorOf('millions')}) on the same machine.`,
+    `- **${growth}× the writes** with [six servers instead of three](${anchorOf('scale-out')}),
+  when each server has the same CPU limit.`,
+    `- **${join('seconds')} seconds** to [add a fourth server](${anchorOf('join')}) to ${records}
+  under load, with ${join('failed')} failed requests.`,
+  ]
+    .filter((line) => !line.includes('NaN'))
+    .join('\n');
+}
