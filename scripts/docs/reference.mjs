@@ -119,6 +119,7 @@ export async function writeReference(folder) {
   const read = (path) =>
     readFileSync(join(out, path), 'utf8')
       .replace(/\]\((?:[\w.-]+\/)*(\w+)\.md/g, (_, name) => `](/api/${pageOf(name)}`)
+      .replace(/^(# \w+)&lt;.*/, '$1')
       .replace(LABELS, '**$1**')
       .replace(/^\*\*\*$/gm, '');
   for (const path of readdirSync(out, { recursive: true }).toSorted()) {

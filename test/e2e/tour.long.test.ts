@@ -8,9 +8,10 @@ import { createInterface } from 'node:readline';
 
 import { expect, jest, test } from '@jest/globals';
 
+import { waitFor } from '../../src/embedded/daemon.js';
 import { BIN } from '../../src/embedded/programs.js';
 import { Page } from './sandbox/page.js';
-import { afterTest, temporaryDirectory, waitFor } from './support.js';
+import { afterTest, temporaryDirectory } from './support.js';
 
 jest.setTimeout(600_000);
 

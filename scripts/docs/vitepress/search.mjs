@@ -3,11 +3,18 @@
 
 export const miniSearch = {
   options: {
-    // The index has "two-phase" and its parts. A query has only the whole, so it finds no "two".
-    tokenize: (text, field) =>
-      (text.match(/\w+(?:-\w+)*/g) ?? []).flatMap((word) =>
-        field && /[-_]/.test(word) ? [word, ...word.split(/[-_]/)] : word,
-      ),
+    tokenize: (text, field) => {
+      // The index has "two-phase" and its parts. A query has only the whole, and finds no "two".
+      const words = (all) => all.match(/\w+(?:-\w+)*/g) ?? [];
+      if (field) return words(text).flatMap((word) => [...new Set([word, ...word.split(/[-_]/)])]);
+      // Common queries for which the pages have other words.
+      return words(
+        text
+          .replace(/time to live/i, 'ttl expiry')
+          .replace(/get(?:ting)? started|quick ?start|tutorial/i, 'install first')
+          .replace(/performance/i, '$& benchmarks'),
+      );
+    },
     // Drops the filler words of questions, and the s of a plural.
     processTerm: (term) =>
       /^(?:an?|and|are|can|do|does|for|how|i|in|is|it|my|of|on|the|to|what|with)$/i.test(term)
@@ -19,6 +26,6 @@ export const miniSearch = {
     fuzzy: (term) => term.length > 5 && 1,
     // Short sections score highest, so members of the API and decisions would precede the guides.
     boostDocument: (id) =>
-      /^\/(?:api|decisions|project)\//.test(id) ? 0.4 : id.startsWith('/internals/') ? 0.7 : 1,
+      /^\/(?:api|decisions|project)\//.test(id) ? 0.4 : id.startsWith('/internals/') ? 0.5 : 1,
   },
 };

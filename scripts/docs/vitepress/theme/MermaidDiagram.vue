@@ -3,7 +3,7 @@
 import url from '@mermaid-js/tiny/dist/mermaid.tiny.js?url';
 
 /** A diagram shrinks to this share of its size. On a narrower screen, it scrolls. */
-const LEAST_SCALE = 0.68;
+const LEAST_SCALE = 0.53;
 let loading;
 let drawn = 0;
 
@@ -43,7 +43,7 @@ function optionsOf(darkMode) {
       noteBorderColor: edge,
       noteTextColor: text,
     },
-    flowchart: { nodeSpacing: 24, rankSpacing: 36, padding: 10 },
+    flowchart: { nodeSpacing: 24, padding: 10 },
     sequence: { wrap: true, width: 116, actorMargin: 12, diagramMarginX: 4, mirrorActors: false },
   };
 }

@@ -83,7 +83,7 @@ export function svgOf({ title, rows, sides }: Chart, theme: Theme): string {
       padding: 0,
       textStyle: { color, fontSize: 15 },
     },
-    legend: { left: margin, top: 38, padding: 0, itemWidth: 14, textStyle: { color } },
+    legend: { left: margin, top: 38, padding: 0, itemWidth: 14, itemGap: 24, textStyle: { color } },
     grid: { left: margin, right: 64, top, bottom: 0, outerBoundsMode: 'none' },
     xAxis: { show: false, max: 'dataMax' },
     yAxis: {
