@@ -4,16 +4,17 @@
 export const miniSearch = {
   options: {
     tokenize: (text, field) => {
+      const word = /\w+(?:-\w+)*/g;
       // The index has "two-phase" and its parts. A query has only the whole, and finds no "two".
-      const words = (all) => all.match(/\w+(?:-\w+)*/g) ?? [];
-      if (field) return words(text).flatMap((word) => [...new Set([word, ...word.split(/[-_]/)])]);
-      // Common queries for which the pages have other words.
-      return words(
-        text
-          .replace(/time to live/i, 'ttl expiry')
-          .replace(/get(?:ting)? started|quick ?start|tutorial/i, 'install first')
-          .replace(/performance/i, '$& benchmarks'),
-      );
+      if (field) {
+        return (text.match(word) ?? []).flatMap((one) => [...new Set([one, ...one.split(/[-_]/)])]);
+      }
+      // The pages have other words for these common queries.
+      const query = text
+        .replace(/time to live/i, 'ttl expiry')
+        .replace(/get(?:ting)? started|quick ?start|tutorial/i, 'install first')
+        .replace(/performance/i, '$& benchmarks');
+      return query.match(word) ?? [];
     },
     // Drops the filler words of questions, and the s of a plural.
     processTerm: (term) =>
