@@ -110,10 +110,11 @@ function pictureOf(chart: Chart): string {
 function tablesOf({ table, omitted, others = [] }: Section, all: readonly Sample[]): string[] {
   if (table === undefined) return [];
   const samples = all.filter(({ row }) => omitted?.test(row) !== true);
-  const { length } = namesIn(samples, 'side');
-  if (length === 1) return [tableByFigure(samples, table)];
+  const sides = namesIn(samples, 'side');
+  if (sides.length === 1) return [tableByFigure(samples, table)];
   // Ratios would be ambiguous if several sides are kvs.
-  return [tableBySide(samples, table, length === others.length + 1 ? others : [])];
+  const hasRatios = sides.slice(1).every((side) => others.includes(side));
+  return [tableBySide(samples, table, hasRatios && sides.length > others.length ? others : [])];
 }
 
 /** Returns a paragraph for each side on which anything has failed. */
