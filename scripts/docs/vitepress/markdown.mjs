@@ -15,11 +15,11 @@ function config({ renderer: { rules } }) {
     tokens[at].info === 'mermaid'
       ? `<MermaidDiagram source="${encodeURIComponent(tokens[at].content)}" />`
       : fence(tokens, at, ...rest);
-  // Vue would evaluate `{{ … }}`, and a path that cannot wrap would squeeze its table.
+  // Vue would evaluate `{{ … }}`, and a path or a metric that cannot wrap would squeeze its table.
   rules.code_inline = (...args) =>
     code(...args)
       .replace('<code', '<code v-pre')
-      .replace(/\b\/\b/g, '/<wbr>');
+      .replace(/\b\/\b|(?<=[a-z])_\B/g, '$&<wbr>');
   // A picture follows the theme of the system, and would ignore the switch of the site.
   rules.html_block = (...args) =>
     html(...args).replace(
