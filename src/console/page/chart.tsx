@@ -16,6 +16,8 @@ export interface ChartLine {
   /** Name of a variable of the style sheet. */
   readonly color: string;
   readonly isDashed?: boolean;
+  /** Marks a line of faults, which is not drawn at 0. The legend has this text if it is all 0. */
+  readonly ifNone?: string;
 }
 
 interface ChartProps {
@@ -48,7 +50,7 @@ export function Chart(props: ChartProps) {
     };
   }, []);
   useEffect(() => {
-    const columns = lines.map(({ field }) => points.map((point) => point[field]));
+    const columns = lines.map((line) => valuesOf(line, points));
     plot.current!.setData([points.map(({ atMs }) => atMs), ...columns]);
   }, [points]);
   const shown = points[pointed ?? points.length - 1];
@@ -56,20 +58,31 @@ export function Chart(props: ChartProps) {
     <>
       <div ref={box} class="chart" aria-hidden="true" />
       <ul class="legend">
-        {lines.map(({ name, field, color, isDashed }) => (
-          <li class={isDashed === true ? 'dashed' : ''}>
-            <Swatch color={`var(${color})`} />
-            {name}{' '}
-            <strong>{typeof shown?.[field] === 'number' ? format(shown[field]) : '–'}</strong>
-          </li>
-        ))}
+        {lines.map(({ name, field, color, isDashed, ifNone }) =>
+          ifNone !== undefined && !points.some((point) => point[field]) ? (
+            <li class="muted">{points.length > 0 && ifNone}</li>
+          ) : (
+            <li class={isDashed === true ? 'dashed' : ''}>
+              <Swatch color={`var(${color})`} />
+              {name}{' '}
+              <strong>{typeof shown?.[field] === 'number' ? format(shown[field]) : '–'}</strong>
+            </li>
+          ),
+        )}
         {pointed !== null && shown && <li class="muted">{clockTime(shown.atMs)}</li>}
       </ul>
     </>
   );
 }
 
-/** A canvas knows no variables, so they are read at each paint. */
+function valuesOf({ field, ifNone }: ChartLine, points: readonly LoadPoint[]): (number | null)[] {
+  const values = points.map((point) => point[field]);
+  if (ifNone === undefined) return values;
+  // The zeros beside a fault stay, so that it is drawn as a peak.
+  return values.map((value, at) => (values[at - 1] || value || values[at + 1] ? value : null));
+}
+
+/** A canvas cannot use CSS variables, so they are read at each paint. */
 function paint(variable: string, alpha = ''): () => string {
   return () => getComputedStyle(document.body).getPropertyValue(variable).trim() + alpha;
 }

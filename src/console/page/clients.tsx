@@ -3,7 +3,7 @@ import type { ComponentChildren } from 'preact';
 import { count } from '../../runtime/units.js';
 import type { ClientsReport } from '../protocol.js';
 import { type Polled, useCall } from './api.js';
-import { duration } from './format.js';
+import { duration, serversText } from './format.js';
 import {
   Badge,
   Card,
@@ -33,7 +33,7 @@ export function ClientsPage({ cluster, query }: PageProps) {
       {typeof namespace === 'string' ? (
         <>
           <label class="inline">
-            Locks and leases of the namespace
+            Locks and leases in namespace
             <select value={namespace} onChange={(event) => choose(event.currentTarget.value)}>
               {names.map((name) => (
                 <option key={name}>{name}</option>
@@ -140,7 +140,7 @@ function Leases({ namespace }: { namespace: string }) {
     <Listing
       {...{ polled, rows }}
       title="Leases"
-      columns={['Id', 'Time left', 'Keys#']}
+      columns={['ID', 'Time left', 'Keys#']}
       empty="No leases."
       note={polled.data?.hasMore && 'There are more leases; kvs-client lease list shows all.'}
     />
@@ -207,9 +207,18 @@ function SlowOperations({ clients, hasUsers }: ClientsProps) {
       title="Slowest recent operations"
       polled={clients}
       rows={rows}
-      columns={['Took#', 'Operation', 'Namespace', 'Key', ...user, 'Slow step', 'On', 'When#']}
+      columns={[
+        'Duration#!',
+        'Operation!',
+        'Namespace',
+        'Key',
+        ...user,
+        'Slow step',
+        'Server!',
+        'When#!',
+      ]}
       empty="No slow operations in the last minutes."
-      note={silent.length > 0 && `Without server ${silent.join(', ')}, which did not answer.`}
+      note={silent.length > 0 && `The list omits ${serversText(silent)}, which did not answer.`}
     />
   );
 }

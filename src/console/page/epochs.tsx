@@ -1,9 +1,10 @@
-import { useEffect } from 'preact/hooks';
+import { useEffect, useMemo, useState } from 'preact/hooks';
 
 import type { ClusterReport, EpochRow } from '../protocol.js';
 import { call, usePolling } from './api.js';
-import { capitalized, clockTime, withNumbers } from './format.js';
-import { Empty } from './parts.js';
+import { type ClusterEvent, eventsOf } from './events.js';
+import { capitalized, clockTime } from './format.js';
+import { Empty, Note } from './parts.js';
 
 const MOST = 1000;
 /** Most events that are named as the cause of a move. */
@@ -11,51 +12,79 @@ const CAUSES = 3;
 /** Subjects of the epochs that can make data move. */
 const CAUSING = ['servers', 'namespaces', 'settings'];
 
-/** Returns the recent epochs, the oldest first. Reads only those that are new. */
-export function useEpochs({ epoch }: ClusterReport): readonly EpochRow[] {
+/** Returns the recent epochs and their events, the oldest first. Reads only new epochs. */
+export function useEpochs({ epoch }: ClusterReport) {
   const { data, reload } = usePolling<EpochRow[]>('epochs', 5000, async (signal, former) => {
     const newer = await call('epochs', { after: former?.at(-1)?.epoch ?? 0 }, signal);
     return [...(former ?? []), ...newer].slice(-MOST);
   });
   const isBehind = data !== undefined && (data.at(-1)?.epoch ?? 0) < epoch;
   useEffect(() => void (isBehind && reload()), [epoch, isBehind]);
-  return data ?? [];
+  const epochs = data ?? [];
+  return { epochs, events: useMemo(() => eventsOf(epochs), [epochs.at(-1)]) };
 }
 
 /**
  * Returns the events that led to a view change: the last one before it, with the changes of servers
  * that came directly before that, and those since. Empty if these epochs are not known.
  */
-export function causesOf(change: number, epochs: readonly EpochRow[]): EpochRow[] {
+export function causesOf(change: number, epochs: readonly EpochRow[]): ClusterEvent[] {
   const first = epochs.findLastIndex(({ viewChange }) => viewChange > 0 && viewChange < change) + 1;
   const before = epochs.slice(first).filter(({ epoch }) => epoch <= change);
   const last = before.findLastIndex(({ subject }) => CAUSING.includes(subject));
   let start = last;
   while (isOfServers(before[start]) && isOfServers(before[start - 1])) start -= 1;
   const since = epochs.filter((one) => one.epoch > change && one.viewChange === change);
-  return [...before.slice(start, last + 1), ...since.filter(isOfServers)].slice(-CAUSES);
+  const events = eventsOf([...before.slice(start, last + 1), ...since.filter(isOfServers)]);
+  return events.filter(({ isRoutine }) => !isRoutine).slice(-CAUSES);
 }
 
 function isOfServers(epoch: EpochRow | undefined): boolean {
   return epoch?.subject === 'servers';
 }
 
-export function EpochList(props: { cluster: ClusterReport; epochs: readonly EpochRow[] }) {
-  if (props.epochs.length === 0) {
+export function EventList(props: { cluster: ClusterReport; events: readonly ClusterEvent[] }) {
+  if (props.events.length === 0) {
     const isCurrent = props.cluster.ageMs === null;
     return (
-      <Empty>{isCurrent ? 'No epochs yet.' : 'Only an active view leader has this list.'}</Empty>
+      <Empty>{isCurrent ? 'No events yet.' : 'Only an active view leader has this list.'}</Empty>
     );
   }
   return (
-    <ol class="epochs scroll" tabIndex={0} aria-label="Epochs, the newest first">
-      {props.epochs.toReversed().map(({ epoch, atMs, reason, subject }) => (
-        <li key={epoch} class={subject === 'data' ? 'muted' : ''}>
-          <span class="epoch">{epoch}</span>
-          <span>{capitalized(withNumbers(reason, props.cluster.servers))}</span>
-          <time class="muted">{clockTime(atMs)}</time>
-        </li>
+    <ol class="epochs scroll" tabIndex={0} aria-label="Events, the newest first">
+      {props.events.toReversed().map((event) => (
+        <EventRow key={`${event.reasons[0]!.epoch.epoch} ${event.reasons[0]!.logged}`} {...event} />
       ))}
     </ol>
+  );
+}
+
+/** An event with several reasons opens to show them as they were logged. */
+function EventRow({ text, detail, isRoutine, reasons }: ClusterEvent) {
+  const [isOpen, setOpen] = useState(false);
+  const [first, last] = [reasons[0]!.epoch, reasons.at(-1)!.epoch];
+  const sentence = <span class="sentence">{capitalized(text)}</span>;
+  return (
+    <li class={isRoutine ? 'muted' : ''}>
+      <span class="epoch" title="Epoch">
+        {first === last ? first.epoch : `${first.epoch}–${last.epoch}`}
+      </span>
+      {reasons.length === 1 ? (
+        <span>
+          {sentence} <span class="note">{detail}</span>
+        </span>
+      ) : (
+        <details onToggle={(event) => setOpen(event.currentTarget.open)}>
+          <summary>{sentence}</summary>
+          {isOpen &&
+            reasons.map(({ epoch, logged }) => (
+              <Note>
+                Epoch {epoch.epoch}, {clockTime(epoch.atMs)}: {logged}
+              </Note>
+            ))}
+        </details>
+      )}
+      <time class="muted">{clockTime(first.atMs)}</time>
+    </li>
   );
 }

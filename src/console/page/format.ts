@@ -1,9 +1,11 @@
+import { plural } from '../../runtime/units.js';
 import type { ServerRow } from '../protocol.js';
 
 const COMPACT = new Intl.NumberFormat('en-US', {
   notation: 'compact',
   maximumSignificantDigits: 3,
 });
+const LIST = new Intl.ListFormat('en-GB');
 const LARGER_UNITS = [
   ['d', 86_400_000],
   ['h', 3_600_000],
@@ -46,11 +48,26 @@ export function withNumbers(text: string, servers: readonly ServerRow[]): string
     });
 }
 
-/** The hues of the first servers are far apart, and none is the red of faults. */
-const HUES = [258, 178, 75, 310, 135, 220, 50, 345, 105, 285];
+/** A longer list of servers is replaced by their number. */
+const MOST_LISTED = 4;
 
-export function colorOf(server: number): string {
-  const round = Math.floor((server - 1) / HUES.length);
-  const hue = HUES[(server - 1) % HUES.length] ?? 0;
-  return `oklch(${[0.7, 0.58, 0.8][round % 3]} 0.125 ${hue + 3 * Math.floor(round / 3)})`;
+/** Formats ordinals as `server 3`, `servers 1–4 and 7` or `16 servers`. */
+export function serversText(ordinals: readonly number[]): string {
+  const sorted = ordinals.toSorted((one, other) => one - other);
+  const starts = sorted.flatMap((one, at) => (sorted[at - 1] === one - 1 ? [] : at));
+  const items = starts.flatMap((start, at) => {
+    const run = sorted.slice(start, starts[at + 1]);
+    return run.length > 2 ? `${run[0]}–${run.at(-1)}` : run.map(String);
+  });
+  if (items.length > MOST_LISTED) return plural(sorted.length, 'server');
+  return `${sorted.length === 1 ? 'server' : 'servers'} ${LIST.format(items)}`;
+}
+
+export function isAnswering(state: string): boolean {
+  return ['up', 'slow', 'draining', 'drained'].includes(state);
+}
+
+/** True if the server has no share of the data, and is not expected back. */
+export function isOut(state: string): boolean {
+  return ['replaced', 'retired', 'removed'].includes(state);
 }

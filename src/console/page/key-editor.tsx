@@ -22,7 +22,7 @@ import {
 const NO_VALUE: ValueText = { format: 'text', data: '' };
 const HISTORY_ENDS = {
   created: 'The key did not exist before that.',
-  compacted: 'Older versions are beyond the history that the namespace keeps.',
+  compacted: 'Older versions have been compacted.',
 } as const;
 
 interface EditorProps {
@@ -166,7 +166,7 @@ function Conflict({ entry, onKeep }: { entry: KeyDetails['entry']; onKeep: () =>
     <div class="conflict" role="alert">
       <p>
         <strong>Another client has {entry ? 'changed' : 'deleted'} this key.</strong> Your text is
-        not saved{entry && '. The key now has:'}
+        not saved{entry && '. Its value is now:'}
       </p>
       {entry !== null && <pre tabIndex={0}>{entry.value.data}</pre>}
       <button type="button" onClick={onKeep}>

@@ -5,6 +5,7 @@ import { agoText, count } from '../../runtime/units.js';
 import type { CallRefusal, ClusterReport } from '../protocol.js';
 import { token, useCall } from './api.js';
 import { ClientsPage } from './clients.js';
+import { Colors, colorsOf } from './colors.js';
 import { KeysPage } from './keys.js';
 import { OverviewPage } from './overview.js';
 import { Badge, Empty, Refused } from './parts.js';
@@ -67,7 +68,9 @@ function App() {
           refusal === null && <Empty>Loading…</Empty>
         ) : (
           <div key={cluster.clusterId} class={refusal === null ? 'stack' : 'stack stale'}>
-            <Content cluster={cluster} query={query} reload={reload} />
+            <Colors.Provider value={colorsOf(cluster.servers)}>
+              <Content cluster={cluster} query={query} reload={reload} />
+            </Colors.Provider>
           </div>
         )}
       </main>
@@ -82,7 +85,7 @@ function LastKnown({ cluster: { ageMs, epoch } }: { cluster: ClusterReport }) {
       <strong>
         Last known state: epoch {count(epoch)}, confirmed {agoText(ageMs)}.
       </strong>{' '}
-      No view leader in reach can update it. The console calls the servers itself.
+      No reachable view leader can update it, so the console queries the servers directly.
     </section>
   );
 }

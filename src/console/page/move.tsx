@@ -3,10 +3,11 @@ import type { ComponentChildren } from 'preact';
 import { count, plural, size } from '../../runtime/units.js';
 import type { ClusterReport, EpochRow, MoveReport } from '../protocol.js';
 import { call, useAction } from './api.js';
+import { useColors } from './colors.js';
 import { causesOf } from './epochs.js';
-import { capitalized, clockTime, colorOf, duration, withNumbers } from './format.js';
+import type { ClusterEvent } from './events.js';
+import { capitalized, clockTime, duration, isOut, serversText, withNumbers } from './format.js';
 import { Badge, Card, Facts, Meter, Note, Refused, ServerName, Table } from './parts.js';
-import { isOut } from './ring.js';
 
 const PHASES: Readonly<Record<string, string>> = {
   waiting: 'Planning',
@@ -36,7 +37,7 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
   if (move === null) {
     return (
       <Card title="Data movement">
-        <Note>Not known while the view leader does not answer.</Note>
+        <Note>Unknown while the view leader does not answer.</Note>
       </Card>
     );
   }
@@ -68,14 +69,14 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
       }
     >
       <Refused refusal={action.refusal} />
-      {!runs && <Note>All data is where the placement policy wants it.</Note>}
+      {!runs && <Note>All data is placed as planned.</Note>}
       {hasCounts && <Why cluster={cluster} causes={causesOf(number, epochs)} />}
       {isChecking && <Check move={move} />}
       {hasCounts && runs && hasWork && !isChecking && <Progress move={move} />}
       {hasCounts && !runs && <Result move={move} />}
       {runs && waitsFor !== '' && !isChecking && (
         <p class="waits">
-          <strong>The move waits.</strong>{' '}
+          <strong>The move is waiting.</strong>{' '}
           {capitalized(withNumbers(waitsFor, cluster.servers)).replaceAll('`', '')}
         </p>
       )}
@@ -85,16 +86,15 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
   );
 }
 
-function Why({ cluster, causes }: { cluster: ClusterReport; causes: readonly EpochRow[] }) {
+function Why({ cluster, causes }: { cluster: ClusterReport; causes: readonly ClusterEvent[] }) {
   const present = cluster.move!.waitsFor === '' ? 'Data moves' : 'Data has to move';
-  const subject = isMoving(cluster) ? present : 'It last moved';
-  const last = causes.at(-1);
+  const subject = isMoving(cluster) ? present : 'Data last moved';
+  const last = causes.at(-1)?.reasons.at(-1)!.epoch;
   if (last === undefined)
     return <p class="why">{`${subject} since epoch ${cluster.move!.number}`}</p>;
-  const reasons = causes.map(({ reason }) => withNumbers(reason, cluster.servers));
   return (
     <p class="why">
-      {subject} because <strong>{reasons.join('; ')}</strong>{' '}
+      {subject} because <strong>{causes.map(({ text }) => text).join(', then ')}</strong>{' '}
       <span class="muted">
         epoch {last.epoch}, {clockTime(last.atMs)}
       </span>
@@ -117,7 +117,7 @@ function Progress({ move }: { move: MoveReport }) {
           ['Copies finished', `${count(replicasMoved)} of ${count(replicasPlanned)}`],
           ['Records', `${count(move.recordsMoved)} of ${count(move.recordsPlanned)}`],
           ['Size', `${size(bytesMoved)} of ${size(bytesPlanned)}`],
-          ['Time left', secondsLeft < 0 ? 'not known' : duration(1000 * Math.ceil(secondsLeft))],
+          ['Time left', secondsLeft < 0 ? 'unknown' : duration(1000 * Math.ceil(secondsLeft))],
           ...(rateBytes > 0 ? [['Limit per server', `${size(rateBytes)}/s`] as const] : []),
         ]}
       />
@@ -135,8 +135,8 @@ function Check({ move: { recordsChecked, recordsToCheck } }: { move: MoveReport 
         <strong>{percent} % checked</strong>
       </div>
       <Note>
-        Former copies are deleted when the remaining ones were read without damage. The slowest
-        server has read {count(recordsChecked)} of {plural(recordsToCheck, 'record')}.
+        Old copies are deleted after the remaining copies have been verified. The slowest server has
+        read {count(recordsChecked)} of {plural(recordsToCheck, 'record')}.
       </Note>
     </>
   );
@@ -146,11 +146,11 @@ function Result({ move }: { move: MoveReport }) {
   return (
     <Facts
       facts={[
-        ['Bucket copies', count(move.replicasMoved)],
-        ['Least possible', count(move.replicasLeast)],
+        ['Bucket copies moved', count(move.replicasMoved)],
+        ['Minimum needed', count(move.replicasLeast)],
         ['Records', count(move.recordsMoved)],
         ['Size', size(move.bytesMoved)],
-        ['Took', duration(move.elapsedMs)],
+        ['Duration', duration(move.elapsedMs)],
       ]}
     />
   );
@@ -158,6 +158,7 @@ function Result({ move }: { move: MoveReport }) {
 
 /** The servers that lack buckets, with the primaries that send these. */
 function Receivers({ cluster: { logs, servers } }: { cluster: ClusterReport }) {
+  const colorOf = useColors();
   const rows = servers.flatMap((server) => {
     const { ordinal } = server;
     const due = logs.filter(
@@ -166,19 +167,21 @@ function Receivers({ cluster: { logs, servers } }: { cluster: ClusterReport }) {
     if (due.length === 0) return [];
     const senders = Array.from(new Set(due.map(({ replicas }) => replicas[0]!)));
     const buckets = due.reduce((sum, log) => sum + log.buckets.length, 0);
-    return [{ ...server, senders: senders.toSorted((a, b) => a - b), buckets }];
+    return [{ ...server, senders, buckets }];
   });
   if (rows.length === 0) return null;
   return (
-    <Table name="Servers that receive data" columns={['To', 'From', 'Buckets left#', 'Records']}>
+    <Table
+      name="Servers that receive data"
+      columns={['To', 'From', 'Buckets left#', 'Records']}
+      most={4}
+    >
       {rows.map(({ ordinal, senders, buckets, recordsGot, recordsToGet }) => (
         <tr key={ordinal}>
           <td>
             <ServerName ordinal={ordinal} />
           </td>
-          <td>
-            {senders.length === 1 ? 'Server' : 'Servers'} {senders.join(', ')}
-          </td>
+          <td>{capitalized(serversText(senders))}</td>
           <td class="number">{count(buckets)}</td>
           <td class="with-meter">
             <Meter share={recordsGot / recordsToGet} color={colorOf(ordinal)} />
@@ -192,6 +195,7 @@ function Receivers({ cluster: { logs, servers } }: { cluster: ClusterReport }) {
 
 /** The copies of buckets in each zone, as one bar with a part for each server. */
 function Balance({ cluster: { servers } }: { cluster: ClusterReport }) {
+  const colorOf = useColors();
   const holders = servers.filter(({ state, buckets }) => buckets > 0 || !isOut(state));
   const zones = Array.from(new Set(holders.map(({ zone }) => zone)), (zone) => {
     const own = holders.filter((server) => server.zone === zone);
@@ -200,10 +204,10 @@ function Balance({ cluster: { servers } }: { cluster: ClusterReport }) {
   const most = Math.max(...zones.map(({ copies }) => copies));
   if (most <= 0) return null;
   return (
-    <Table name="Copies by zone" columns={['Zone', 'Bucket copies by server', 'Total#']}>
+    <Table name="Copies by zone" columns={['Zone', 'Bucket copies by server!', 'Total#']} most={4}>
       {zones.map(({ zone, own, copies }) => (
         <tr key={zone}>
-          <td>{zone || 'no zone'}</td>
+          <td>{zone || 'none'}</td>
           <td class="wide">
             <span class="shares" style={{ width: `${(100 * copies) / most}%` }}>
               {own

@@ -2,7 +2,7 @@ import { agoText, count, plural, size } from '../../runtime/units.js';
 import { CHART_MS, type ClusterReport, type LoadPoint } from '../protocol.js';
 import { call, usePolling } from './api.js';
 import { Chart, type ChartLine } from './chart.js';
-import { EpochList, useEpochs } from './epochs.js';
+import { EventList, useEpochs } from './epochs.js';
 import { capitalized, compact, duration, withNumbers } from './format.js';
 import { isMoving, MoveCard } from './move.js';
 import { Advice, Badge, Card, Facts, Refused } from './parts.js';
@@ -11,23 +11,25 @@ import { linkTo, type PageProps } from './route.js';
 const THROUGHPUT: readonly ChartLine[] = [
   { name: 'Reads', field: 'reads', color: '--reads' },
   { name: 'Writes', field: 'writes', color: '--writes' },
-  { name: 'Failed', field: 'failures', color: '--critical' },
+  { name: 'Failed', field: 'failures', color: '--critical', ifNone: 'No failures' },
 ];
 const LATENCY: readonly ChartLine[] = [
   { name: 'Read p50', field: 'readP50Ms', color: '--reads' },
-  { name: 'p99', field: 'readP99Ms', color: '--reads', isDashed: true },
+  { name: 'Read p99', field: 'readP99Ms', color: '--reads', isDashed: true },
   { name: 'Write p50', field: 'writeP50Ms', color: '--writes' },
-  { name: 'p99', field: 'writeP99Ms', color: '--writes', isDashed: true },
+  { name: 'Write p99', field: 'writeP99Ms', color: '--writes', isDashed: true },
 ];
 const NO_POINTS: readonly LoadPoint[] = [];
-/** The newest points are read again, because their intervals had not ended. */
+/** The newest points are read again, because their intervals had not finished. */
 const OVERLAP_MS = 15_000;
-const SHOWN_EPOCHS = 5;
+const SHOWN_EVENTS = 6;
+/** Further warnings show only their problem until they are opened. */
+const OPEN_WARNINGS = 2;
 
 export function OverviewPage({ cluster, reload }: PageProps) {
   const load = usePolling('load', 2000, readPoints);
-  const epochs = useEpochs(cluster);
-  const events = epochs.filter(({ subject }) => subject !== 'data');
+  const { epochs, events } = useEpochs(cluster);
+  const recent = events.filter(({ isRoutine }) => !isRoutine).slice(-SHOWN_EVENTS);
   const points = load.data?.points ?? NO_POINTS;
   return (
     <>
@@ -39,13 +41,13 @@ export function OverviewPage({ cluster, reload }: PageProps) {
         <Card title="Throughput" actions={<span class="muted">operations per second</span>}>
           <Chart points={points} lines={THROUGHPUT} format={compact} />
         </Card>
-        <Card title="Latency" actions={<span class="muted">as the servers measure it</span>}>
+        <Card title="Latency" actions={<span class="muted">measured on the servers</span>}>
           <Chart points={points} lines={LATENCY} format={duration} isLogarithmic />
         </Card>
       </div>
       <div class="halves">
         <Card title="Recent events" actions={<a href={linkTo('servers')}>All epochs</a>}>
-          <EpochList cluster={cluster} epochs={events.slice(-SHOWN_EPOCHS)} />
+          <EventList cluster={cluster} events={recent} />
         </Card>
         <About cluster={cluster} />
       </div>
@@ -85,8 +87,8 @@ function Health({ cluster }: { cluster: ClusterReport }) {
         )}
         {warnings.length > 0 && (
           <ul>
-            {warnings.map((warning) => (
-              <Warning text={withNumbers(warning, servers)} />
+            {warnings.map((warning, at) => (
+              <Warning text={withNumbers(warning, servers)} isOpen={at < OPEN_WARNINGS} />
             ))}
           </ul>
         )}
@@ -96,12 +98,22 @@ function Health({ cluster }: { cluster: ClusterReport }) {
 }
 
 /** A warning names the problem first, and then its effect and what to do. */
-function Warning({ text }: { text: string }) {
+function Warning({ text, isOpen }: { text: string; isOpen: boolean }) {
   const [, problem = text, rest = ''] = /^(.*?)[:;] (.*)$/s.exec(text) ?? [];
+  // Each step has its own line. A semicolon within a command separates nothing.
+  const steps = rest.split(/; (?=[^`]*(?:`[^`]*`[^`]*)*$)/);
   return (
     <li>
-      <strong>{capitalized(problem)}</strong>
-      <Advice text={rest} />
+      {rest === '' ? (
+        <strong>{capitalized(problem)}</strong>
+      ) : (
+        <details open={isOpen}>
+          <summary>{capitalized(problem)}</summary>
+          {steps.map((step) => (
+            <Advice text={step} />
+          ))}
+        </details>
+      )}
     </li>
   );
 }
@@ -113,10 +125,15 @@ function Tiles({ cluster }: { cluster: ClusterReport }) {
   const free = servers.flatMap(({ freeBytes }) => freeBytes ?? []);
   const lacking = `${count(underReplicated)} under-replicated`;
   const tiles = [
-    ['Servers up', `${up} of ${up + down}`, down > 0 ? `${down} down` : 'none down', down > 0],
+    [
+      'Servers up',
+      <Share part={up} whole={up + down} />,
+      down > 0 ? `${down} down` : 'none down',
+      down > 0,
+    ],
     [
       'Buckets available',
-      `${count(Math.max(0, buckets - unavailable))} of ${count(buckets)}`,
+      <Share part={Math.max(0, buckets - unavailable)} whole={buckets} />,
       underReplicated > 0 ? lacking : 'none under-replicated',
       underReplicated + unavailable > 0,
     ],
@@ -127,7 +144,7 @@ function Tiles({ cluster }: { cluster: ClusterReport }) {
       false,
     ],
     [
-      'Data, with copies',
+      'Size of all copies',
       records === null ? '–' : size(stored),
       free.length === 0 ? '' : `${size(Math.min(...free))} free on the fullest disk`,
       false,
@@ -146,6 +163,14 @@ function Tiles({ cluster }: { cluster: ClusterReport }) {
   );
 }
 
+function Share({ part, whole }: { part: number; whole: number }) {
+  return (
+    <>
+      {count(part)} <small>of {count(whole)}</small>
+    </>
+  );
+}
+
 function About({ cluster }: { cluster: ClusterReport }) {
   const { clusterId, epoch, policy, copies, leaders, servers, backupMs } = cluster;
   const zones = new Set(servers.map(({ zone }) => zone).filter(Boolean));
@@ -161,14 +186,14 @@ function About({ cluster }: { cluster: ClusterReport }) {
           ['Epoch', count(epoch)],
           ['Placement', policy || '–'],
           ['Copies', copies],
-          ['Zones', zones.size || 'not named'],
+          ['Zones', zones.size || 'none'],
         ]}
       />
       <Facts
         facts={[
-          ['View leaders', leaders.length === 0 ? 'none answers' : leaderList],
+          ['View leaders', leaders.length === 0 ? 'none reachable' : leaderList],
           ['Last backup', backupMs > 0 ? agoText(Date.now() - backupMs) : 'none'],
-          ['Id', <code>{clusterId}</code>],
+          ['ID', <code>{clusterId}</code>],
         ]}
       />
     </Card>

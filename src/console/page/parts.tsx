@@ -1,10 +1,11 @@
 // Elements that several pages have.
-import type { ComponentChildren } from 'preact';
-import { useEffect, useId, useRef } from 'preact/hooks';
+import { type ComponentChildren, isValidElement, toChildArray } from 'preact';
+import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
-import { size } from '../../runtime/units.js';
+import { count, size } from '../../runtime/units.js';
 import type { CallRefusal, Excerpt } from '../protocol.js';
-import { capitalized, colorOf } from './format.js';
+import { useColors } from './colors.js';
+import { capitalized } from './format.js';
 
 interface Parent {
   readonly children?: ComponentChildren;
@@ -55,23 +56,74 @@ export function Advice({ text }: { text: string }) {
   return <p>{parts.map((part, at) => (at % 2 === 0 ? part : <code>{part}</code>))}</p>;
 }
 
-/** A table that scrolls by itself. A column whose name ends with `#` holds numbers. */
-export function Table({ name, columns, children }: Parent & { name: string; columns: string[] }) {
+interface TableProps extends Parent {
+  readonly name: string;
+  /** `#` after a name marks numbers, and `!` marks cells that need no label in a stacked row. */
+  readonly columns: readonly string[];
+  /** Number of rows that are shown until the user asks for all. */
+  readonly most?: number;
+}
+
+/**
+ * A table that never scrolls, because that would clip numbers. If its columns do not fit, each row
+ * is stacked: its cells wrap, and have labels.
+ */
+export function Table({ name, columns, most = 10, children }: TableProps) {
+  const box = useRef<HTMLDivElement>(null);
+  const [isStacked, setStacked] = useState(false);
+  const [showsAll, setShowsAll] = useState(false);
+  useLayoutEffect(() => {
+    const [outer, table] = [box.current!, box.current!.firstElementChild!];
+    let neededPx = 0;
+    const sizes = new ResizeObserver(() => {
+      if (!table.classList.contains('stacked')) neededPx = table.scrollWidth;
+      setStacked(neededPx > outer.clientWidth + 1);
+    });
+    for (const element of [outer, table]) sizes.observe(element);
+    return () => sizes.disconnect();
+  }, []);
+  const all = toChildArray(children);
+  const rows = all.filter((row) => !isValidElement(row) || row.type !== GroupRow);
+  const isLong = rows.length > most;
+  const titles = columns.map((column) => column.replaceAll(/[#!]/g, ''));
+  const labels = titles.map((title, at) => {
+    return [`--label-${at + 1}`, columns[at]!.includes('!') ? 'none' : `"${title} "`];
+  });
   return (
-    <div class="scroll" tabIndex={0} role="group" aria-label={name}>
-      <table>
+    <div ref={box} class="table">
+      <table
+        aria-label={name}
+        class={isStacked ? 'stacked' : ''}
+        style={Object.fromEntries(labels)}
+      >
         <thead>
           <tr>
-            {columns.map((column) => (
-              <th scope="col" class={column.endsWith('#') ? 'number' : ''}>
-                {column.replace('#', '')}
+            {titles.map((title, at) => (
+              <th scope="col" class={columns[at]!.includes('#') ? 'number' : ''}>
+                {title}
               </th>
             ))}
           </tr>
         </thead>
-        <tbody>{children}</tbody>
+        <tbody>{isLong && !showsAll ? all.slice(0, all.indexOf(rows[most - 1]!) + 1) : all}</tbody>
       </table>
+      {isLong && (
+        <button type="button" class="small" onClick={() => setShowsAll(!showsAll)}>
+          {showsAll ? `Show the first ${most}` : `Show all ${count(rows.length)}`}
+        </button>
+      )}
     </div>
+  );
+}
+
+/** The heading of the rows that follow it in a table. */
+export function GroupRow({ columns, children }: Parent & { columns: number }) {
+  return (
+    <tr class="group">
+      <th colSpan={columns} scope="rowgroup">
+        {children}
+      </th>
+    </tr>
   );
 }
 
@@ -92,7 +144,7 @@ export function Swatch({ color }: { color: string }) {
 export function ServerName({ ordinal, isNew = false }: { ordinal: number; isNew?: boolean }) {
   return (
     <span class="server-name">
-      <Swatch color={colorOf(ordinal)} />
+      <Swatch color={useColors()(ordinal)} />
       {isNew ? 'New server' : 'Server'} {ordinal}
     </span>
   );

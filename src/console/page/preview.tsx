@@ -4,7 +4,8 @@ import { useState } from 'preact/hooks';
 import { count, size } from '../../runtime/units.js';
 import type { ClusterReport, PreviewReport, ServerRow } from '../protocol.js';
 import { call, type Polled, useAction, useCall } from './api.js';
-import { colorOf, duration } from './format.js';
+import { useColors } from './colors.js';
+import { capitalized, duration, isOut, serversText } from './format.js';
 import {
   CloseButton,
   closeDialog,
@@ -17,7 +18,6 @@ import {
   ServerName,
   Table,
 } from './parts.js';
-import { isOut } from './ring.js';
 
 const MOST_ADDED = 100;
 
@@ -80,8 +80,8 @@ export function DrainDialog({ cluster, server, onClose }: DialogProps & { server
   return (
     <Dialog title={`Drain server ${ordinal}`} onClose={onClose}>
       <p>
-        The data of <code>{address}</code> moves to other servers. It serves until then, and can be
-        stopped afterwards.
+        The data of <code>{address}</code> moves to other servers. The server keeps serving until
+        the move has finished, and can then be stopped.
       </p>
       <Outcome cluster={cluster} preview={preview} />
       <Refused refusal={action.refusal} />
@@ -103,12 +103,14 @@ export function DrainDialog({ cluster, server, onClose }: DialogProps & { server
 
 function Outcome({ cluster, preview }: { cluster: ClusterReport; preview: Polled<PreviewReport> }) {
   const { data, refusal } = preview;
+  const colorOf = useColors();
   if (data === undefined) return refusal ? <Refused refusal={refusal} /> : <Empty>Planning…</Empty>;
   const { replicas, replicasLeast, records, bytes, seconds, loads, moves } = data;
   const most = Math.max(...loads.map((load) => Math.max(load.replicasBefore, load.replicasAfter)));
   const rows = loads
     .map((load) => ({ ...load, gets: moves.filter(({ to }) => to === load.server) }))
-    .filter((row) => row.gets.length > 0 || row.replicasBefore !== row.replicasAfter);
+    .filter((row) => row.gets.length > 0 || row.replicasBefore !== row.replicasAfter)
+    .toSorted((one, other) => changeOf(other) - changeOf(one));
   const [before, after] = [data.evennessBefore, data.evennessAfter].map(
     (ratio) => `+${Math.round(100 * (ratio - 1))} %`,
   );
@@ -118,11 +120,11 @@ function Outcome({ cluster, preview }: { cluster: ClusterReport; preview: Polled
       <Facts
         facts={[
           ['Bucket copies to move', count(replicas)],
-          ['Least possible', count(replicasLeast)],
+          ['Minimum needed', count(replicasLeast)],
           ['Records', count(records)],
           ['Size', size(bytes)],
           ...(seconds > 0 ? [['Time', duration(1000 * Math.ceil(seconds))] as const] : []),
-          ['Fullest over mean', `${before} → ${after}`],
+          ['Fullest server above average', `${before} → ${after}`],
         ]}
       />
       {data.shortage !== '' && <p class="waits">{data.shortage}.</p>}
@@ -130,7 +132,11 @@ function Outcome({ cluster, preview }: { cluster: ClusterReport; preview: Polled
       {rows.length === 0 ? (
         <Empty>Nothing would move.</Empty>
       ) : (
-        <Table name="Servers that change" columns={['Server', 'Buckets', 'Receives#', 'From']}>
+        <Table
+          name="Servers that change"
+          columns={['Server!', 'Buckets', 'Receives#', 'From']}
+          most={6}
+        >
           {rows.map(({ server, replicasBefore, replicasAfter, gets }) => (
             <tr key={server}>
               <td>
@@ -146,11 +152,18 @@ function Outcome({ cluster, preview }: { cluster: ClusterReport; preview: Polled
               <td class="number">
                 {gets.length === 0 ? '–' : size(gets.reduce((sum, move) => sum + move.bytes, 0))}
               </td>
-              <td>{gets.map(({ from }) => from).join(', ') || '–'}</td>
+              <td>
+                {gets.length === 0 ? '–' : capitalized(serversText(gets.map(({ from }) => from)))}
+              </td>
             </tr>
           ))}
         </Table>
       )}
     </div>
   );
+}
+
+/** Returns the number of copies that a server gains or loses. */
+function changeOf({ replicasBefore, replicasAfter }: PreviewReport['loads'][number]): number {
+  return Math.abs(replicasAfter - replicasBefore);
 }

@@ -1,18 +1,32 @@
-import { Fragment } from 'preact';
 import { useState } from 'preact/hooks';
 
 import { count, plural, size } from '../../runtime/units.js';
 import type { ClusterReport, ServerRow } from '../protocol.js';
 import { call, useAction, useCall } from './api.js';
-import { EpochList, useEpochs } from './epochs.js';
-import { colorOf, compact } from './format.js';
+import { useColors } from './colors.js';
+import { EventList, useEpochs } from './epochs.js';
+import { compact, isAnswering, isOut } from './format.js';
 import { MoveCard } from './move.js';
-import { Badge, Card, Empty, type Level, Meter, Note, Refused, Swatch, Table } from './parts.js';
+import {
+  Badge,
+  Card,
+  Empty,
+  GroupRow,
+  type Level,
+  Meter,
+  Refused,
+  Swatch,
+  Table,
+} from './parts.js';
 import { DrainDialog, PreviewDialog } from './preview.js';
-import { isAnswering, Ring, isOut } from './ring.js';
+import { Ring } from './ring.js';
 import type { PageProps } from './route.js';
 
-const COLUMNS = 'Server,Address,State,Buckets,Primary of#,Records#,Size#,Disk free#,Ops/s#,Action#';
+const COLUMNS =
+  'Server!,Address!,State!,Buckets,Primary of#,Records#,Size#,Disk free#,Ops/s#,Action#!'.split(
+    ',',
+  );
+const SHOWN_SERVERS = 16;
 /** Other states are faults. */
 const LEVELS: Readonly<Record<string, Level>> = {
   up: 'good',
@@ -30,7 +44,7 @@ interface Choice {
 }
 
 export function ServersPage({ cluster, reload }: PageProps) {
-  const epochs = useEpochs(cluster);
+  const { epochs, events } = useEpochs(cluster);
   const [chosen, onChoose] = useState<number | null>(null);
   const [dialog, setDialog] = useState<ServerRow | 'preview' | null>(null);
   const onClose = (): void => {
@@ -47,16 +61,12 @@ export function ServersPage({ cluster, reload }: PageProps) {
       <div class="aside-first">
         <Card title="Ring">
           <Ring cluster={cluster} chosen={chosen} onChoose={onChoose} />
-          <Note>
-            A slice is a bucket with its copies, the primary outermost. Marks outside the ring are
-            copies being made. Missing copies are red.
-          </Note>
         </Card>
         <MoveCard cluster={cluster} epochs={epochs} reload={reload} actions={preview} />
       </div>
       <ServerTable {...{ cluster, reload, chosen, onChoose }} onDrain={setDialog} />
-      <Card title="Epochs" actions={<span class="muted">each change of the cluster, and why</span>}>
-        <EpochList cluster={cluster} epochs={epochs} />
+      <Card title="Epochs" actions={<span class="muted">every change to the cluster</span>}>
+        <EventList cluster={cluster} events={events} />
       </Card>
       {dialog === 'preview' && <PreviewDialog cluster={cluster} onClose={onClose} />}
       {dialog !== 'preview' && dialog !== null && (
@@ -96,46 +106,50 @@ function ServerTable({ cluster, reload, onDrain, ...choice }: TableProps) {
   return (
     <Card title="Servers" actions={cluster.servers.length > 8 || filter !== '' ? search : null}>
       <Refused refusal={action.refusal} />
-      <Table name="Servers by zone" columns={COLUMNS.split(',')}>
-        {zonesOf(shown).map(([zone, servers]) => (
-          <Fragment key={zone}>
-            {zone !== null && (
-              <tr class="group">
-                <th colSpan={10} scope="rowgroup">
-                  {zone === '' ? 'No zone' : `Zone ${zone}`}{' '}
-                  <span class="muted">{plural(servers.length, 'server')}</span>
-                </th>
-              </tr>
-            )}
-            {servers.map((server) => (
-              <Row
-                key={server.ordinal}
-                {...{ server, most, ...choice }}
-                rate={rates[server.ordinal]}
-                onAct={() => act(server)}
-              />
-            ))}
-          </Fragment>
-        ))}
+      <Table name="Servers by zone" columns={COLUMNS} most={SHOWN_SERVERS}>
+        {groupsOf(shown).map(([title, servers]) => [
+          title !== '' && (
+            <GroupRow key={title} columns={COLUMNS.length}>
+              {title} <span class="muted">{plural(servers.length, 'server')}</span>
+            </GroupRow>
+          ),
+          servers.map((server) => (
+            <Row
+              key={server.ordinal}
+              {...{ server, most, ...choice }}
+              rate={rates[server.ordinal]}
+              onAct={() => act(server)}
+            />
+          )),
+        ])}
       </Table>
       {shown.length === 0 && <Empty>No servers.</Empty>}
     </Card>
   );
 }
 
-/** Groups servers by zone, with those first that have a fault. The zone is null if none has one. */
-function zonesOf(servers: readonly ServerRow[]): (readonly [string | null, ServerRow[]])[] {
-  const sorted = servers.toSorted((one, other) => rankOf(one) - rankOf(other));
-  const zones = Array.from(new Set(servers.map(({ zone }) => zone))).toSorted();
-  if (zones.join() === '') return [[null, sorted]];
-  return zones
-    .map((zone) => [zone, sorted.filter((server) => server.zone === zone)] as const)
-    .toSorted(([, one], [, other]) => rankOf(one[0]!) - rankOf(other[0]!));
+/** Groups servers by zone and state, faults first. The title is '' if there are no zones. */
+function groupsOf(servers: readonly ServerRow[]): (readonly [string, ServerRow[]])[] {
+  const hasZones = servers.some(({ zone }) => zone !== '');
+  const groups = new Map<string, ServerRow[]>();
+  const sorted = servers.toSorted((one, other) => {
+    return rankOf(one) - rankOf(other) || one.zone.localeCompare(other.zone);
+  });
+  for (const server of sorted) {
+    const zone = server.zone === '' ? 'No zone' : `Zone ${server.zone}`;
+    const title = hasZones ? zone + RANKS[rankOf(server)] : '';
+    groups.set(title, [...(groups.get(title) ?? []), server]);
+  }
+  return Array.from(groups);
 }
 
-function rankOf({ state }: ServerRow): number {
-  if (isOut(state)) return 2;
-  return isAnswering(state) && state !== 'slow' ? 1 : 0;
+/** What the title of a group adds for each result of `rankOf`. */
+const RANKS = [', unhealthy', ', draining or drained', '', ', out of service'];
+
+function rankOf({ state, drained }: ServerRow): number {
+  if (isOut(state)) return 3;
+  if (!isAnswering(state) || state === 'slow') return 0;
+  return drained ? 1 : 2;
 }
 
 interface RowProps extends Choice {
@@ -148,6 +162,7 @@ interface RowProps extends Choice {
 
 function Row({ server, most, rate, chosen, onChoose, onAct }: RowProps) {
   const { ordinal, id, address, machine, state, drained, buckets, held, freeBytes } = server;
+  const color = useColors()(ordinal);
   const isChosen = chosen === ordinal;
   const action = drained ? 'Undo drain' : 'Drain…';
   return (
@@ -156,11 +171,11 @@ function Row({ server, most, rate, chosen, onChoose, onAct }: RowProps) {
         <button
           type="button"
           class="server-name quiet"
-          title={`Show its buckets on the ring\nId ${id}\nMachine ${machine}\nkvs ${server.build}`}
+          title={`Highlight it on the ring\nID ${id}\nMachine ${machine}\nkvs ${server.build}`}
           aria-pressed={isChosen}
           onClick={() => onChoose(isChosen ? null : ordinal)}
         >
-          <Swatch color={colorOf(ordinal)} />
+          <Swatch color={color} />
           Server {ordinal}
         </button>
       </td>
@@ -171,7 +186,7 @@ function Row({ server, most, rate, chosen, onChoose, onAct }: RowProps) {
         <Badge level={LEVELS[state] ?? 'critical'}>{state}</Badge>
       </td>
       <td class="with-meter">
-        <Meter share={buckets / most} color={colorOf(ordinal)} />
+        <Meter share={buckets / most} color={color} />
         {count(buckets)}
       </td>
       <td class="number">{count(server.primaries)}</td>

@@ -29,7 +29,7 @@ import type { Membership } from '../view/slow-members.js';
 /** A log that is to be made. */
 export type NewLog = Omit<LogRow, 'log' | 'epoch' | 'ending'>;
 
-/** Reasons that one epoch names; more would not be read. */
+/** An epoch names this many reasons, and then this many kinds of further reasons. */
 const REASONS = 5;
 /** Number of epochs with faults that are remembered, because they are logged once stored. */
 const FAULTS = 16;
@@ -486,7 +486,19 @@ function dated(change: ViewChange, atMs: number): ViewChange {
   return { ...change, beganAtMs: began, endedAtMs: ended };
 }
 
+/** Counts the servers that are not named, so that an outage of 16 does not read as one of 5. */
 function summary(reasons: readonly string[]): string {
   if (reasons.length === 0) return 'replica sets changed';
-  return Array.from(new Set(reasons)).slice(0, REASONS).join('; ');
+  const distinct = Array.from(new Set(reasons));
+  const kinds = new Map<string, { readonly first: string; more: number }>();
+  for (const reason of distinct.slice(REASONS)) {
+    const kind = reason.replace(/\bserver \d+(?: \(.*?\))?([^:]*).*/, '$1');
+    const known = kinds.get(kind);
+    if (known === undefined) kinds.set(kind, { first: reason, more: 0 });
+    else known.more += 1;
+  }
+  const further = Array.from(kinds.values(), ({ first, more }) => {
+    return more === 0 ? first : `${first} (and ${more} more server${more > 1 ? 's' : ''})`;
+  });
+  return [...distinct.slice(0, REASONS), ...further.slice(0, REASONS)].join('; ');
 }

@@ -244,9 +244,11 @@ describeWith('chromium')('in a browser', () => {
     const showsJoin = (subject: string): Promise<unknown> => {
       return waitFor(`"${subject}" to name the join`, WAIT_MS, async () => {
         const why = (await move.locator('.why').allTextContents()).join();
-        if (new RegExp(`^${subject} because server 4 \\S+ joined`).test(why)) return true;
+        if (new RegExp(`^${subject} because server 4 joined`).test(why)) return true;
         // The card names the last three events of servers, and catching up is a move of its own.
-        return new RegExp(`^${subject} because .*server \\d.* is (?:no longer )?slow`).test(why);
+        return new RegExp(
+          `^${subject} because .*servers? \\d.* (?:is|are) (?:no longer )?slow`,
+        ).test(why);
       });
     };
     await click(move, 'Pause');
@@ -258,9 +260,9 @@ describeWith('chromium')('in a browser', () => {
     // A server that was slow is a learner, too.
     await shows(page.locator('.ring .learner'), /^Server 4$/);
     await click(move, 'Resume');
-    await showsJoin('It last moved');
+    await showsJoin('Data last moved');
     await shows(card(page, 'Servers').getByRole('row'), /^Server 4.*up1,024/);
-    await shows(card(page, 'Epochs'), /Server 4 \S+ joined/);
+    await shows(card(page, 'Epochs'), /Server 4 joined/);
 
     const dialog = page.getByRole('dialog');
     // The dialog reads its preview once, and a slow server is in no replica set at that time.
@@ -283,7 +285,7 @@ describeWith('chromium')('in a browser', () => {
     const address = server!.listen;
     await server!.kill();
     await shows(card(page, 'Health'), 'with fewer servers or copies than wanted');
-    await shows(card(page, 'Health'), new RegExp(`No heartbeat from.*${address}.*start it again`));
+    await shows(card(page, 'Health'), new RegExp(`No heartbeat from.*${address}.*Start it again`));
     await page.getByRole('link', { name: 'Servers and data' }).click();
     await shows(card(page, 'Servers').getByRole('row'), `${address}down`);
     await page.locator('.ring .missing').waitFor();
