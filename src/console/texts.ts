@@ -20,7 +20,7 @@ export function keyText(key: Uint8Array | string): KeyText {
   });
 }
 
-/** The inverse of `keyText`. A backslash that begins no escape stands for itself. */
+/** The inverse of `keyText`. A backslash that does not start an escape is literal. */
 export function keyBytes(text: KeyText): Buffer {
   const binary = Buffer.from(text)
     .toString('latin1')
@@ -36,7 +36,7 @@ export function valueText(value: Buffer): ValueText {
   return { format: 'base64', data: value.toString('base64') };
 }
 
-/** Throws `INVALID` for text that stands for no bytes. */
+/** Throws `INVALID` if the text is not valid in its format. */
 export function valueBytes({ format, data }: ValueText): Buffer {
   const text = format === 'text' ? data : data.replaceAll(/\s/g, '');
   const encoding = format === 'text' ? 'utf8' : 'base64';
@@ -49,7 +49,7 @@ export function valueBytes({ format, data }: ValueText): Buffer {
 /** Returns at most `mostBytes` of a value. */
 export function excerptOf(value: Buffer, mostBytes: number): Excerpt {
   let end = Math.min(value.length, mostBytes);
-  // A cut within a character of UTF-8 would make text look binary.
+  // Truncating within a UTF-8 character would make text look binary.
   while (end > mostBytes - 3 && ((value[end] ?? 0) & 0xc0) === 0x80) end -= 1;
   return { ...valueText(value.subarray(0, end)), bytes: value.length, isCut: end < value.length };
 }

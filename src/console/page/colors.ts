@@ -1,4 +1,4 @@
-// The colours of servers. Each has its own in a small cluster, and that of its zone in a large one.
+// Each server has its own colour in a small cluster, and that of its zone in a large one.
 import { createContext } from 'preact';
 import { useContext } from 'preact/hooks';
 

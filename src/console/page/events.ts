@@ -65,7 +65,7 @@ export interface ClusterEvent {
 export function eventsOf(epochs: readonly EpochRow[]): ClusterEvent[] {
   const groups: Reason[][] = [];
   for (const reason of epochs.flatMap(reasonsOf)) {
-    // A reason never passes a different one about its server, which would reverse "down" and "back".
+    // A reason never passes another one of its server, which would reverse "down" and "back".
     const group = groups.findLast((one) => isAlike(one, reason) || separates(one, reason));
     if (group !== undefined && isAlike(group, reason)) group.push(reason);
     else groups.push([reason]);

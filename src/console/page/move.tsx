@@ -17,6 +17,9 @@ const PHASES: Readonly<Record<string, string>> = {
   dropping: 'Deleting old copies',
 };
 
+/** Backticks, and the addresses after the numbers of servers, which the table of servers has. */
+const CLUTTER = /`|(?<=\d) \([^\s()]+:\d+\)/g;
+
 export function isMoving({ move }: ClusterReport): boolean {
   return move !== null && move.phase !== 'idle';
 }
@@ -77,7 +80,7 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
       {runs && waitsFor !== '' && !isChecking && (
         <p class="waits">
           <strong>The move is waiting.</strong>{' '}
-          {capitalized(withNumbers(waitsFor, cluster.servers)).replaceAll('`', '')}
+          {capitalized(withNumbers(waitsFor, cluster.servers)).replaceAll(CLUTTER, '')}
         </p>
       )}
       {!isBrief && <Receivers cluster={cluster} />}

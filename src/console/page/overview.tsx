@@ -15,16 +15,14 @@ const THROUGHPUT: readonly ChartLine[] = [
 ];
 const LATENCY: readonly ChartLine[] = [
   { name: 'Read p50', field: 'readP50Ms', color: '--reads' },
-  { name: 'Read p99', field: 'readP99Ms', color: '--reads', isDashed: true },
+  { name: 'p99', field: 'readP99Ms', color: '--reads', isDashed: true },
   { name: 'Write p50', field: 'writeP50Ms', color: '--writes' },
-  { name: 'Write p99', field: 'writeP99Ms', color: '--writes', isDashed: true },
+  { name: 'p99', field: 'writeP99Ms', color: '--writes', isDashed: true },
 ];
 const NO_POINTS: readonly LoadPoint[] = [];
 /** The newest points are read again, because their intervals had not finished. */
 const OVERLAP_MS = 15_000;
 const SHOWN_EVENTS = 6;
-/** Further warnings show only their problem until they are opened. */
-const OPEN_WARNINGS = 2;
 
 export function OverviewPage({ cluster, reload }: PageProps) {
   const load = usePolling('load', 2000, readPoints);
@@ -88,7 +86,7 @@ function Health({ cluster }: { cluster: ClusterReport }) {
         {warnings.length > 0 && (
           <ul>
             {warnings.map((warning, at) => (
-              <Warning text={withNumbers(warning, servers)} isOpen={at < OPEN_WARNINGS} />
+              <Warning text={withNumbers(warning, servers)} isOpen={at === 0} />
             ))}
           </ul>
         )}
@@ -97,7 +95,7 @@ function Health({ cluster }: { cluster: ClusterReport }) {
   );
 }
 
-/** A warning names the problem first, and then its effect and what to do. */
+/** A warning names the problem first, and then its effect and what to do, which can be closed. */
 function Warning({ text, isOpen }: { text: string; isOpen: boolean }) {
   const [, problem = text, rest = ''] = /^(.*?)[:;] (.*)$/s.exec(text) ?? [];
   // Each step has its own line. A semicolon within a command separates nothing.

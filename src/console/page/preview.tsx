@@ -110,7 +110,7 @@ function Outcome({ cluster, preview }: { cluster: ClusterReport; preview: Polled
   const rows = loads
     .map((load) => ({ ...load, gets: moves.filter(({ to }) => to === load.server) }))
     .filter((row) => row.gets.length > 0 || row.replicasBefore !== row.replicasAfter)
-    .toSorted((one, other) => changeOf(other) - changeOf(one));
+    .toSorted((one, other) => rankOf(other) - rankOf(one));
   const [before, after] = [data.evennessBefore, data.evennessAfter].map(
     (ratio) => `+${Math.round(100 * (ratio - 1))} %`,
   );
@@ -163,7 +163,7 @@ function Outcome({ cluster, preview }: { cluster: ClusterReport; preview: Polled
   );
 }
 
-/** Returns the number of copies that a server gains or loses. */
-function changeOf({ replicasBefore, replicasAfter }: PreviewReport['loads'][number]): number {
-  return Math.abs(replicasAfter - replicasBefore);
+/** Servers that join or leave come first, and then those that change by the largest share. */
+function rankOf({ replicasBefore, replicasAfter }: PreviewReport['loads'][number]): number {
+  return Math.abs(replicasAfter - replicasBefore) / Math.max(1, replicasBefore, replicasAfter);
 }

@@ -19,6 +19,14 @@ const BARS = { labels: 93, longest: 86, base: 44 } as const;
 const MOST_LABELS = 52;
 /** More zones do not fit in the legend. */
 const MOST_ZONES = 10;
+const NOTES = {
+  bars:
+    'Each bar is a server, and its length is the number of its buckets. ' +
+    'Pale parts are still to be copied.',
+  slices:
+    'Each slice is a group of buckets with its copies, the primary outermost. ' +
+    'Marks outside the ring are copies being made.',
+} as const;
 /** Stands for a server in the paths of copies that are missing. */
 const MISSING = 0;
 
@@ -51,12 +59,7 @@ export function Ring(props: RingProps) {
         <text y={15}>{server === undefined ? 'buckets' : `on server ${server.ordinal}`}</text>
       </svg>
       {hasBars && <Zones servers={servers} />}
-      <Note>
-        {hasBars
-          ? 'Each bar is a server, and its length is the number of its buckets. Pale parts are still to be copied.'
-          : 'Each slice is a group of buckets with its copies, the primary outermost. Marks outside the ring are copies being made.'}{' '}
-        Missing copies are red.
-      </Note>
+      <Note>{NOTES[hasBars ? 'bars' : 'slices']} Missing copies are red.</Note>
     </>
   );
 }

@@ -196,9 +196,13 @@ function Row({ server, most, rate, chosen, onChoose, onAct }: RowProps) {
       <td class="number">{rate === undefined ? '–' : compact(rate)}</td>
       <td class="number">
         {!isOut(state) && (
-          <button type="button" class="small" onClick={onAct}>
+          <button
+            type="button"
+            class="small"
+            aria-label={`${action} server ${ordinal}`}
+            onClick={onAct}
+          >
             {action}
-            <span class="hidden"> server {ordinal}</span>
           </button>
         )}
       </td>
