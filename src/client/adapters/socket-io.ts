@@ -98,7 +98,10 @@ class Adapters implements Shared {
     this.log.setMember(adapter.group, true);
     // Clients wait until the other servers count this one, or `fetchSockets` would miss them.
     const joined = adapter.init();
-    nsp.use((_, next) => void joined.then(() => next()));
+    nsp.use(async (_, next) => {
+      await joined;
+      next();
+    });
     return adapter;
   }
 

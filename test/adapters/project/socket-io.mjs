@@ -227,10 +227,11 @@ test('a client that moves between two busy servers gets every event once and in 
   const ios = await start(t, { server: RECOVERY });
   let socket = await visit(t, ios[0]);
   const witness = await visit(t, ios[1]);
-  let [sent, isSending] = [0, true];
-  t.after(() => (isSending = false));
+  let sent = 0;
+  const stop = new AbortController();
+  t.after(() => stop.abort());
   const sending = ios.map(async (io) => {
-    for (; isSending; await sleep(1)) io.emit('m', (sent += 1));
+    for (; !stop.signal.aborted; await sleep(1)) io.emit('m', (sent += 1));
   });
   const got = [];
   for (const move of numbers(10)) {
@@ -239,7 +240,7 @@ test('a client that moves between two busy servers gets every event once and in 
     got.push(...socket.got);
     socket = await visit(t, ios[move % 2], { auth });
   }
-  isSending = false;
+  stop.abort();
   await Promise.all(sending);
   await until(() => witness.got.length === sent && socket.got.includes(witness.got.at(-1)));
   assert.deepEqual([...got, ...socket.got], witness.got);
@@ -384,10 +385,11 @@ test('every message arrives once and in order while the primary is killed, and p
   const clients = [await cluster.connect(), await cluster.connect({ timeoutMs: 500 })];
   const ios = await start(t, { handles: clients.map((client) => client.namespace('events')) });
   const sockets = await Promise.all(ios.map((io) => visit(t, io)));
-  let [sent, isSending] = [0, true];
-  t.after(() => (isSending = false));
+  let sent = 0;
+  const stop = new AbortController();
+  t.after(() => stop.abort());
   const sending = (async () => {
-    for (; isSending; await sleep(2)) {
+    for (; !stop.signal.aborted; await sleep(2)) {
       sent += 1;
       for (const [at, io] of ios.entries()) io.emit('m', [at, sent]);
     }
@@ -407,7 +409,7 @@ test('every message arrives once and in order while the primary is killed, and p
     await cluster[recover](primary);
   }
   await flows();
-  isSending = false;
+  stop.abort();
   await sending;
   await until(() => sockets.every(({ got }) => got.filter(([, n]) => n === sent).length >= 2));
   assert.deepEqual(sockets[0].got, sockets[1].got);
