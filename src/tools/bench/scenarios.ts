@@ -2,6 +2,7 @@
 import { count } from '../../cli/output.js';
 import { type Mix, YCSB } from '../../cli/workload/mix.js';
 import { BACKUPS } from './backups.js';
+import { BULLMQ } from './bullmq.js';
 import { CACHES } from './caches.js';
 import { COLD } from './cold.js';
 import { type Comparison, comparison } from './comparison.js';
@@ -195,6 +196,7 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
 export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   ...Object.fromEntries(Object.entries(COMPARISONS).map(([name, one]) => [name, comparison(one)])),
   'scale-out': SCALE_OUT,
+  bullmq: BULLMQ,
   'socket-io': SOCKET_IO,
   values: VALUES,
   overwrites: OVERWRITES,

@@ -16,6 +16,8 @@ const STREAMS = '@socket.io/redis-streams-adapter';
 const PAYLOAD = 'x'.repeat(100);
 /** A message that has not arrived this long after its turn is lost. */
 const LOST_MS = 30_000;
+/** The duration of the turn that does not count, as a multiple of `--seconds`. */
+const WARM_UPS = 2;
 
 type Turn = (inFlight: number, seconds: number) => Promise<Figures>;
 
@@ -43,7 +45,7 @@ export const SOCKET_IO: Scenario<{ seconds: number }> = {
       });
       for (const inFlight of [256, 1]) {
         const row = `broadcasts, ${inFlight} in flight`;
-        for (const [, turn] of sides) await turn(inFlight, seconds);
+        for (const [, turn] of sides) await turn(inFlight, WARM_UPS * seconds);
         for (const [round, [side, turn]] of runner.inTurns(sides)) {
           runner.add({ row, side, round, figures: await turn(inFlight, seconds) });
         }

@@ -102,6 +102,15 @@ can return a write that no replica has yet.`,
     table: ['perSecond'],
     others: ['Valkey'],
   },
+  bullmq: {
+    notes: `Each worker process has a concurrency of 16, and runs empty jobs of 100 bytes from a
+backlog. Each must run exactly once. In the last row, another process adds single jobs for an idle
+worker. PostgreSQL is one server that flushes each commit. Valkey has \`appendfsync always\` and two
+replicas, for which BullMQ does not wait.`,
+    table: ['perSecond', 'p50Ms', 'serverMicroseconds', 'clientMicroseconds'],
+    others: ['PostgreSQL', 'Valkey'],
+    compared: ['perSecond', 'p50Ms'],
+  },
   'socket-io': {
     notes: `One Socket.IO server broadcasts 100 bytes to a client of another one, in one process.
 kvs delivers a message when three servers have flushed it. Valkey has \`appendfsync always\` and two

@@ -11,6 +11,7 @@ import { ROOT } from '../machine.js';
 export const REPLICAS = 2;
 const WAIT_MS = 30_000;
 const INSTALLED = join(ROOT, '.cache/valkey-client');
+export const PACKAGES = join(INSTALLED, 'node_modules');
 /** Loads a package of this folder, after `installValkeyClient`. */
 export const load = createRequire(join(INSTALLED, 'package.json'));
 
@@ -44,7 +45,7 @@ export async function installValkeyClient(): Promise<string> {
 
 /** Returns the name and the version of an installed package. */
 export function versionOfPackage(name: string): string {
-  const manifest = readFileSync(join(INSTALLED, 'node_modules', name, 'package.json'), 'utf8');
+  const manifest = readFileSync(join(PACKAGES, name, 'package.json'), 'utf8');
   return `${name} ${(JSON.parse(manifest) as { version: string }).version}`;
 }
 
