@@ -32,6 +32,20 @@ test('four processes add and run each job once, and keep the newest finished one
   expect(await stage.keys.count({ prefix: 'bullmq/queue/bull:q/job/' })).toBe(10);
 });
 
+test('a worker with a backlog does not wait for the removal of finished jobs', async () => {
+  let ran = 0;
+  const app = processWith(async (request, send) => {
+    if (/"delete":"[^"]*\/completed\//.test(request)) await until(() => ran === 100);
+    return send();
+  });
+  const queue = app.queue();
+  await queue.addBulk(jobsOf(100));
+  const worker = app.worker(() => (ran += 1), { removeOnComplete: { count: 2 } });
+  await until(() => ran === 100);
+  await worker.close();
+  expect((await queue.getCompleted()).map(({ data }) => data)).toEqual([99, 98]);
+});
+
 test('a delayed job is retried with backoff, and its events, log and metrics follow', async () => {
   const app = processWith();
   const [queue, events, seen] = [app.queue(), app.events(), [] as string[]];

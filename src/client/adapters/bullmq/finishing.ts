@@ -176,7 +176,11 @@ export class Finishing extends Claiming {
     }
     const { namespace } = this.store;
     this.retentions[state] ??= new Retention(namespace, queue, state, (all) => this.perform(all));
-    await this.retentions[state].apply(keep)?.catch(report);
+    const [retention, isBusy] = [this.retentions[state], Boolean(result?.[0])];
+    const removal = retention.apply(keep, isBusy)?.catch(report);
+    // A removal takes five round trips, for which the next job should not wait.
+    if (removal && isBusy && !retention.holdsBack) void this.track(removal);
+    else await removal;
     return { result, finishedOn };
   }
 

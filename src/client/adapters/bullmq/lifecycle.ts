@@ -169,7 +169,7 @@ export class Lifecycle extends EventEmitter {
     if (this.listenerCount('error') > 0) this.emit('error', error);
   }
 
-  private track<T>(change: Promise<T>): Promise<T> {
+  protected track<T>(change: Promise<T>): Promise<T> {
     const { changes } = this;
     const earlier = (): Promise<void> => changes;
     this.changes = change.then(earlier, earlier);

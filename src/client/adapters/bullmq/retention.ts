@@ -9,11 +9,13 @@ export interface Keep {
   readonly limit?: number;
 }
 
-/** A process lets the finished jobs exceed their limit by this share before it removes some. */
+/** A worker without a next job lets the finished jobs exceed their limit by this share. */
 const SLACK = 1 / 16;
-/** It also removes them at the first job that finishes after this time, ms. */
+/** Any worker removes the excess at the first job that finishes after this time, ms. */
 const INTERVAL_MS = 100;
 const MOST_REMOVED = 1000;
+/** Removals that fit into one transaction. More would be staged, which costs further commits. */
+const AT_ONCE = 100;
 
 export function keepOf(option: boolean | number | Keep | undefined): Keep {
   if (typeof option === 'object') return option ?? {};
@@ -26,6 +28,8 @@ export class Retention {
   /** Jobs that have finished since the last round began. */
   private finished = 0;
   private last = { atMs: 0, rule: '' };
+  /** True if the last round has found as many jobs as it may remove. */
+  private isBehind = false;
   private running: Promise<void> = Promise.resolve();
   private planned: Promise<void> | null = null;
 
@@ -36,8 +40,13 @@ export class Retention {
     private readonly perform: (tasks: Task[]) => Promise<unknown>,
   ) {}
 
-  /** Call this after a job has finished. */
-  apply(keep: Keep): Promise<void> | undefined {
+  /** True if busy workers must wait for the removal, because it would not keep up otherwise. */
+  get holdsBack(): boolean {
+    return this.isBehind || this.finished >= MOST_REMOVED;
+  }
+
+  /** Call this after a job has finished. `isBusy`: its worker has claimed the next one. */
+  apply(keep: Keep, isBusy: boolean): Promise<void> | undefined {
     const { count = -1, age } = keep;
     if (count === 0 || (count < 0 && age === undefined)) return undefined;
     this.finished += 1;
@@ -45,13 +54,14 @@ export class Retention {
     if (rule === this.last.rule) {
       const isLate =
         Date.now() - this.last.atMs >= Math.min(INTERVAL_MS, (age ?? 60) * 1000 * SLACK);
-      if (!isLate && !(count > 0 && this.finished > count * SLACK)) return undefined;
+      const isOver = !isBusy && count > 0 && this.finished > count * SLACK;
+      if (!isLate && !isOver && !this.holdsBack) return undefined;
       if (this.planned) return this.planned;
     }
     this.last = { atMs: Date.now(), rule };
     const round = this.running.then(() => {
       const { finished } = this;
-      [this.planned, this.finished] = [null, 0];
+      [this.planned, this.finished, this.isBehind] = [null, 0, false];
       return this.removeExcess(keep, Math.max(finished, 1));
     });
     this.running = round.catch(() => undefined);
@@ -63,11 +73,13 @@ export class Retention {
     const all = below(keys.index(state));
     const oldest = async (span: typeof all, most: number): Promise<string[]> => {
       const options = { keysOnly: true, limit: Math.min(most, MOST_REMOVED) };
-      return (await namespace.scan(span, options).toArray()).map(({ key }) => key);
+      const entries = await namespace.scan(span, options).toArray();
+      this.isBehind ||= entries.length === MOST_REMOVED;
+      return entries.map(({ key }) => key);
     };
     const expire = async (places: string[]): Promise<void> => {
       const tasks = places.map((place) => ({ type: 'expire', queue: keys.name, place }) as const);
-      if (tasks.length > 0) await this.perform(tasks);
+      while (tasks.length > 0) await this.perform(tasks.splice(0, AT_ONCE));
     };
     if (age !== undefined) {
       const span = keys.before(state, Date.now() - age * 1000 + 1);
