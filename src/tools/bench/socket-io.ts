@@ -66,13 +66,13 @@ async function startServers(adapterOf: () => unknown, { defer }: Surroundings): 
   const socket = load('socket.io-client').io(url, { transports: ['websocket'] });
   defer(() => socket.close());
   await once(socket, 'connect');
+  const send = (): void => io.emit('message', performance.now(), PAYLOAD);
   // Each message that arrives lets the sender emit the next one.
   return (inFlight, seconds) =>
     new Promise((resolve, reject) => {
       const [beganMs, latencies] = [performance.now(), [] as number[]];
       const lost = () => reject(new Error('a message has not arrived'));
       const timer = setTimeout(lost, seconds * 1000 + LOST_MS);
-      const send = (): void => io.emit('message', performance.now(), PAYLOAD);
       let open = inFlight;
       socket.off('message').on('message', (sentMs: number) => {
         const nowMs = performance.now();
