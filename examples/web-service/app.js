@@ -8,7 +8,17 @@ import express from 'express';
 import { rateLimit } from 'express-rate-limit';
 import session from 'express-session';
 
-export function createApp(kvs, config, secret) {
+export function createSessions(kvs, secret) {
+  return session({
+    store: sessionStore(kvs, { base: session.Store }),
+    secret,
+    cookie: { maxAge: 3_600_000, sameSite: 'lax' },
+    resave: false,
+    saveUninitialized: false,
+  });
+}
+
+export function createApp(kvs, config, sessions, receipts) {
   const app = express();
   const prices = kvs.json('prices/');
   const orders = kvs.json('orders/');
@@ -19,13 +29,7 @@ export function createApp(kvs, config, secret) {
       windowMs: 60_000,
       limit: () => config.requestsPerMinute,
     }),
-    session({
-      store: sessionStore(kvs, { base: session.Store }),
-      secret,
-      cookie: { maxAge: 3_600_000, sameSite: 'lax' },
-      resave: false,
-      saveUninitialized: false,
-    }),
+    sessions,
   );
 
   // A real service would check a password.
@@ -51,9 +55,11 @@ export function createApp(kvs, config, secret) {
   });
 
   app.post('/orders/:item', async (request, response) => {
-    if (request.session.user === undefined) return response.status(401).json({ error: 'log in' });
+    const [{ user }, { item }] = [request.session, request.params];
+    if (user === undefined) return response.status(401).json({ error: 'log in' });
     // The client repeats this request after a failover, and the servers apply it once.
-    const { value } = await orders.add(request.params.item);
+    const { value } = await orders.add(item);
+    await receipts.add('receipt', { user, item, number: value });
     response.json({ ordered: value });
   });
 

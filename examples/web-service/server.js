@@ -4,8 +4,9 @@ import { readFileSync } from 'node:fs';
 
 import { connect } from '@kvsdb/client';
 
-import { createApp } from './app.js';
+import { createApp, createSessions } from './app.js';
 import { liveConfig } from './config.js';
+import { startReceipts } from './receipts.js';
 import { reportForever } from './report.js';
 
 const { KVS_TOKEN_FILE } = process.env;
@@ -16,11 +17,14 @@ const config = await liveConfig(kvs, { requestsPerMinute: 100, reportEveryMs: 50
 // The first instance chooses the secret that signs cookies, and later ones read it.
 const secret = await kvs.text().update('secret', (old) => old ?? randomBytes(32).toString('hex'));
 
-const app = createApp(kvs, config, secret.value);
+const sessions = createSessions(kvs, secret.value);
+const { queue, io, worker } = await startReceipts(kvs);
+const app = createApp(kvs, config, sessions, queue);
 const server = app.listen(process.env.PORT ?? 3000, '127.0.0.1', (error) => {
   if (error) throw error;
   console.log(`http://127.0.0.1:${server.address().port}`);
 });
+io.attach(server).engine.use(sessions);
 
 const stopping = new AbortController();
 const reporting = reportForever(kvs, config, stopping.signal);
@@ -28,7 +32,9 @@ const reporting = reportForever(kvs, config, stopping.signal);
 for (const signal of ['SIGINT', 'SIGTERM']) {
   process.once(signal, async () => {
     stopping.abort();
-    await Promise.all([reporting, new Promise((resolve) => server.close(resolve))]);
+    await Promise.all([reporting, worker.close()]);
+    await io.close(); // also closes the HTTP server
+    await queue.close();
     await kvs.close();
   });
 }

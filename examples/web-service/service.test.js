@@ -7,6 +7,7 @@ import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import { testCluster } from '@kvsdb/server/testing';
+import { io } from 'socket.io-client';
 
 import { writeReport } from './report.js';
 
@@ -40,6 +41,16 @@ async function request({ url }, method, path, cookie = '') {
 async function login(instance, user) {
   const { headers } = await request(instance, 'POST', `/login/${user}`);
   return headers.get('set-cookie').split(';')[0];
+}
+
+/** Connects to an instance, and returns the list to which its receipts are appended. */
+async function receiptsAt({ url }, cookie, t) {
+  const socket = io(url, { extraHeaders: { cookie }, forceNew: true });
+  t.after(() => socket.close());
+  const receipts = [];
+  socket.on('receipt', (receipt) => receipts.push(receipt));
+  await once(socket, 'connect');
+  return receipts;
 }
 
 async function until(isTrue) {
@@ -80,8 +91,10 @@ test('a new limit applies without a restart, to both instances together', async 
   await setLimit(1000);
 });
 
-test('no order is lost or counted twice when a server is killed', async () => {
+test('no order or receipt is lost or repeated when a server is killed', async (t) => {
   const cookie = await login(one, 'bob');
+  // One instance runs each job, so one of these clients needs the adapter to get its receipt.
+  const inboxes = await Promise.all(instances.map((instance) => receiptsAt(instance, cookie, t)));
   const order = (at) => request(instances[at % 2], 'POST', '/orders/milk', cookie);
   const primary = await cluster.primaryOf('orders/milk');
   const orders = Array.from({ length: 40 }, (_, at) => order(at));
@@ -91,6 +104,18 @@ test('no order is lost or counted twice when a server is killed', async () => {
     assert.equal(status, 200);
   }
   assert.equal((await kvs.json().get('orders/milk')).value, 42);
+  const all = Array.from({ length: 42 }, (_, at) => ({
+    user: 'bob',
+    item: 'milk',
+    number: at + 1,
+  }));
+  for (const receipts of inboxes) {
+    await until(() => receipts.length >= all.length);
+    assert.deepEqual(
+      receipts.toSorted((a, b) => a.number - b.number),
+      all,
+    );
+  }
 });
 
 test('the job and the configuration continue without that server', async () => {

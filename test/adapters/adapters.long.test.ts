@@ -132,8 +132,11 @@ test('the tests of examples/web-service pass', async () => {
   const manifestIn = (folder: string) =>
     JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'));
   // The example finds its packages in the project around it.
-  const { dependencies, scripts } = manifestIn(EXAMPLE);
-  expect(manifestIn(TEMPLATE).devDependencies).toMatchObject(dependencies);
+  const { dependencies, devDependencies, scripts } = manifestIn(EXAMPLE);
+  expect(manifestIn(TEMPLATE).devDependencies).toMatchObject({
+    ...dependencies,
+    ...devDependencies,
+  });
   expect(scripts.test).toBe('node --test');
   const copy = join(project, 'example');
   cpSync(EXAMPLE, copy, { recursive: true, filter: (path) => !path.endsWith('node_modules') });

@@ -30,6 +30,8 @@ export const FAULTS = {
   backup: ['kill', 'join'],
   watch: ['kill of a server', 'kill of watchers', 'join'],
   lock: ['kill of a holder', 'stop of a holder'],
+  jobs: ['kill of the primary', 'pause of the primary', 'kill of a worker'],
+  'job-backlog': [],
   etcd: ['kill', 'pause', 'join'],
   mixed: ['kill', 'pause', 'backup', 'drain', 'join', 'pause of the view leader'],
   storage: ['kill', 'close'],

@@ -21,6 +21,8 @@ import { mostGone, SERVERS } from './gone.js';
 import { grow, type GrowthOptions, SHRINK, STEPS } from './growth.js';
 import { idleBesideBusy } from './idle.js';
 import { Islands } from './islands.js';
+import { ALL_JOBS, standingBacklog } from './jobs/backlog.js';
+import { jobsUnderFaults } from './jobs/faults.js';
 import { joinBesideCrowd, restartWithFleet } from './large-cluster.js';
 import { mixedLoad, type MixedOptions } from './mixed/run.js';
 import { killMovers, MOVE_OPTIONS } from './moves.js';
@@ -234,6 +236,18 @@ program
   .action((options: LockScenarioOptions) =>
     run((cluster) => lockQueue(cluster, options, say), options.processes > CROWD ? PATIENT : []),
   );
+program
+  .command('jobs')
+  .description('four workers of BullMQ under kills and pauses of the primary, and kills of workers')
+  .option('--times <n>', 'how often each', Number, 10)
+  .action(({ times }: { times: number }) =>
+    withClusters((create, directory) => jobsUnderFaults(create(), directory, times, say), sayKept),
+  );
+program
+  .command('job-backlog')
+  .description('jobs of BullMQ pass through a standing backlog; nothing may grow')
+  .option('--jobs <n>', 'how many; the backlog has a tenth of them', Number, ALL_JOBS)
+  .action(({ jobs }: { jobs: number }) => run((cluster) => standingBacklog(cluster, jobs, say)));
 program
   .command('etcd')
   .description("random requests and watches of etcd's API under kills, pauses and a join")

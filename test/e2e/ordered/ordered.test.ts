@@ -77,6 +77,31 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
   expect(await config.set('c', '4')).toMatchObject({ version: revision + 1 });
 });
 
+test('the step add returns the former entry, and leaves a value that it cannot add to', async () => {
+  const { config } = await orderedIn(await sharedCluster());
+  const counters = config.json<number>('counters/');
+  const first = await counters.transact({ do: [{ add: 'new' }, { get: 'new' }] });
+  const entry = { key: 'new', value: 1, version: 2, created: 2, writes: 1, lease: 0 };
+  expect(first).toMatchObject({ succeeded: true, version: 2, results: [[], [entry]] });
+
+  const unmet = { if: [{ key: 'new', exists: false }], do: [{ add: 'other' }] };
+  const second = await counters.transact({ ...unmet, else: [{ add: 'new', amount: -5 }] });
+  expect(second).toMatchObject({ succeeded: false, version: 3, results: [[entry]] });
+  expect(await config.text().scan().toArray()).toMatchObject([
+    { key: 'counters/new', value: '-4' },
+  ]);
+
+  const text = config.text();
+  for (const value of ['ten', '1.5', String(Number.MAX_SAFE_INTEGER)]) {
+    const { version } = await text.set('kept', value);
+    const kept = { value, version };
+    const answer = await text.transact({ do: [{ add: 'kept' }, { set: 'beside', value }] });
+    expect(answer).toMatchObject({ succeeded: true, results: [[kept], expect.anything()] });
+    expect(await text.getr(['kept', 'beside'])).toMatchObject([kept, { value }]);
+  }
+  expect(await codeOf(text.transact({ do: [{ add: 'half', amount: 0.5 }] }))).toBe('INVALID');
+});
+
 test('a lock fences all hashed keys and its own ordered namespace', async () => {
   const { kvs, config, namespace } = await orderedIn(await sharedCluster());
   const hashed = unique('reports');

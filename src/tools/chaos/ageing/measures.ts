@@ -50,8 +50,8 @@ function ofThreads(pid: number, name: string): string[] {
   });
 }
 
-function cpuMsOf(daemons: readonly Daemon[]): number {
-  const lines = daemons.flatMap(({ pid }) => ofThreads(pid, 'schedstat'));
+export function cpuMsOf(processes: readonly { readonly pid: number }[]): number {
+  const lines = processes.flatMap(({ pid }) => ofThreads(pid, 'schedstat'));
   return lines.reduce((sum, line) => sum + Number.parseInt(line, 10), 0) / 1e6;
 }
 
@@ -82,7 +82,7 @@ export async function readCost(aged: Reads, young: Reads): Promise<number> {
   return agedMs! / youngMs!;
 }
 
-function meanOf(values: readonly number[]): number {
+export function meanOf(values: readonly number[]): number {
   return values.reduce((sum, value) => sum + value, 0) / values.length;
 }
 
