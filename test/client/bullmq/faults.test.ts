@@ -50,6 +50,28 @@ test('in an outage a worker waits with its result, and a queue reports the outco
   expect((await once(worker, 'completed'))[0]).toMatchObject({ data: 1, attemptsStarted: 1 });
 });
 
+test('a worker stores a result although it loses each claim to another process', async () => {
+  const rival = processWith();
+  const queue = rival.queue();
+  const first = await queue.add('job', 'first');
+  const thief = rival.worker(null);
+  let isRobbed = false;
+  const fault: Fault = async (request, send) => {
+    if (isRobbed && /\\"event\\":\\"active/.test(request)) {
+      await queue.add('job', 'next');
+      await thief.getNextJob('token');
+    }
+    return send();
+  };
+  processWith(fault).worker(async () => {
+    await queue.add('job', 'next');
+    isRobbed = true;
+  });
+  await until(() => first.isCompleted());
+  expect(await queue.getCompletedCount()).toBe(1);
+  isRobbed = false;
+});
+
 test('a listener reports events that were compacted, and continues', async () => {
   const app = processWith();
   const [queue, lastEventId] = [app.queue(), `${(await stage.keys.set('a', '')).version}-0`];

@@ -127,6 +127,8 @@ export class Claiming extends Changes {
   /** Claims the next job in a transaction. Pass the result to `deliver` after the commit. */
   protected async claim(tx: Transaction, token: string, by: string | undefined): Promise<Found> {
     const { queue, head } = this;
+    tx.observe(head);
+    if (tx.attempts.isContended) return null;
     await head.promoteDue(tx);
     const config = (await tx.get<Config>(queue.config)) ?? {};
     const most = Number(config.max ?? this.settings.limiter?.max);

@@ -127,7 +127,7 @@ export class Finishing extends Claiming {
   async retryJob(id: string, lifo: boolean, token?: string, options?: RetryJobOpts): Promise<void> {
     const fields = boundedFailure(options?.fieldsToUpdate);
     await this.leave({ id, token, command: 'retryJob' }, async (tx, job) => {
-      await this.head.promoteDue(tx);
+      if (!tx.attempts.isContended) await this.head.promoteDue(tx);
       await toWaiting(tx, this.queue, { ...attempted(job), ...fields }, lifo && !job.priority);
     });
   }

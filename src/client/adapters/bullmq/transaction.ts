@@ -28,6 +28,14 @@ export class Attempts {
   isCareful = false;
   /** The numbers that a failed attempt has taken from each counter. */
   readonly reserved = new Map<string, { readonly first: number; readonly count: number }>();
+
+  /**
+   * True if the batch leaves its claims to the next one. A claim can lose to other processes again
+   * and again, and locks would expire while their renewals and results wait for it.
+   */
+  get isContended(): boolean {
+    return this.conflicts >= 4;
+  }
 }
 
 /** A new value, a delete, or an `amount` to add. */
