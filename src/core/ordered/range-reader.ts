@@ -55,6 +55,14 @@ export interface OnPage {
   cold?: ((rows: readonly NamedRow[]) => NeededRow[]) | undefined;
 }
 
+interface ReadOptions extends Partial<Pick<Need, 'isReverse' | 'values'>> {
+  /**
+   * Keys that were deleted after the revision may be missing. To find them, a read passes every
+   * deleted key of its range that is in the history, such as all finished jobs of a queue.
+   */
+  readonly skipsDeleted?: boolean;
+}
+
 /** The keys that a page begins after. In reverse: see `RangeReader.page`. */
 interface PageOfKeys {
   readonly from: string;
@@ -203,7 +211,7 @@ export class RangeReader {
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (damage?: Damage) => void,
-    { isReverse = false, values }: Partial<Pick<Need, 'isReverse' | 'values'>> = {},
+    { isReverse = false, values, skipsDeleted = false }: ReadOptions = {},
   ): void {
     // The sweep may finish between the read of a page and its arrival.
     const { rangeTombstone, revision: newest } = this.rows.stateOf(space, true);
@@ -243,7 +251,8 @@ export class RangeReader {
       onPage.cold = cold;
       const from = last ?? (isReverse ? newestRow(part.end) : beforeNewest(part.start));
       const until = newestRow(isReverse ? part.start : part.end);
-      const readAll = () => this.keys(space, revision, { from, until, limit, isReverse }, onPage);
+      const since = skipsDeleted ? Infinity : revision;
+      const readAll = () => this.keys(space, since, { from, until, limit, isReverse }, onPage);
       if (!hidden.includes(part)) return readAll();
       const rest = last === null ? part : restOf(part, keyOfNewest(last), isReverse);
       this.newerKeys(space, rangeTombstone!.revision, { ...rest, limit, isReverse }, (page) =>

@@ -43,6 +43,8 @@ export interface Run extends ReadReach {
   readonly revision: Revision;
   /** When the client stops waiting, monotonic ms. */
   readonly untilMs: number;
+  /** True if the outcome is discarded when one of its keys has changed since `revision`. */
+  readonly isValidated?: boolean;
 }
 
 /** What readings use beside the rows. */
@@ -228,6 +230,7 @@ export class Readings {
       else done(damage ?? 0);
     };
     base.beginTurn();
-    this.reader.read(run.space, range, revision, visit, onRead, need);
+    const skipsDeleted = run.isValidated === true && revision === run.revision;
+    this.reader.read(run.space, range, revision, visit, onRead, { ...need, skipsDeleted });
   }
 }

@@ -358,7 +358,7 @@ export class OrderedTransactions {
     let mayBeAwaited = spaces.readSets.has(space, request);
     if (isWrite && !this.beginsReadSet(request, operation, space, transaction)) return;
     const { revision } = spaces.rows.stateOf(space, true);
-    const run = { space, revision, untilMs: host.now + operation.timeoutMs };
+    const run = { space, revision, untilMs: host.now + operation.timeoutMs, isValidated: isWrite };
     reads.readings.inPages(run, this.evaluating(transaction), (outcome) => {
       const isValid = !isWrite || spaces.readSets.end(space, request) === true;
       if (outcome.type !== 'read') reads.onFailed(request, operation, space, outcome);

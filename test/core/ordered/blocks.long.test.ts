@@ -2,7 +2,7 @@
 import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { only, type Step } from '../../../src/core/common/ordered.js';
+import { only, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
 import { readPeerRequest, writePeerMessage } from '../../../src/wire/peer-codec.js';
 import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
 import { answerOf, asked, keysOf, ordered, put, read, stateOf, transaction } from './namespace.js';
@@ -30,7 +30,8 @@ test('a transaction that deletes many keys fits into a message to other servers'
   expect(received).toBeGreaterThan(0);
 });
 
-test('a read of a queue passes over no finished jobs, and finds them at an old revision', () => {
+/** A queue with 5,000 finished jobs and a waiting one. `rows` counts the rows that are read. */
+function usedQueue() {
   const cluster = ordered();
   for (let from = 0; from < 5000; from += 250) {
     const names = Array.from(
@@ -49,9 +50,31 @@ test('a read of a queue passes over no finished jobs, and finds them at an old r
     rows += found.records.length;
     return found;
   };
-  const jobs = { start: 'job/', end: 'job0' };
+  return { cluster, jobs: { start: 'job/', end: 'job0' }, rows: () => rows };
+}
+
+test('a transaction passes over no finished jobs although another key is deleted meanwhile', () => {
+  const { cluster, jobs, rows } = usedQueue();
+  cluster.run(1, asked(transaction([put('other', 'v')])));
+  // The delete commits while the first ranges are read.
+  const ranges = [...'abcdefgh'].map((name) => ({ start: `${name}/`, end: `${name}0` }));
+  const reads = [...ranges, jobs].map((range): Step => ({
+    type: 'read',
+    range,
+    options: PLAIN_READ,
+  }));
+  const request = cluster.submit(1, asked(transaction([...reads, put('claim', 'v')])));
+  cluster.submit(1, asked(transaction([deleteOf('other')])));
+  cluster.pass(100);
+  const found = cluster.results.get(request)?.ordered?.results[ranges.length]?.versions;
+  expect(found).toMatchObject([{ key: 'job/9999' }]);
+  expect(rows()).toBeLessThan(100);
+});
+
+test('a read of a queue passes over no finished jobs, and finds them at an old revision', () => {
+  const { cluster, jobs, rows } = usedQueue();
   expect(keysOf(answerOf(cluster, 1, asked(read(jobs, 0, 1))))).toEqual(['job/9999']);
-  expect(rows).toBeLessThan(100);
+  expect(rows()).toBeLessThan(100);
   // After the first transaction, and after the deletion that followed.
   expect(keysOf(answerOf(cluster, 1, asked(read(jobs, 2))))).toHaveLength(250);
   expect(keysOf(answerOf(cluster, 1, asked(read(jobs, 3))))).toEqual([]);
