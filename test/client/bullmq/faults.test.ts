@@ -54,19 +54,17 @@ test('a worker stores a result although it loses each claim to another process',
   const rival = processWith();
   const queue = rival.queue();
   const first = await queue.add('job', 'first');
+  await queue.add('job', 'next');
   const thief = rival.worker(null);
   let isRobbed = false;
   const fault: Fault = async (request, send) => {
     if (isRobbed && /\\"event\\":\\"active/.test(request)) {
-      await queue.add('job', 'next');
       await thief.getNextJob('token');
+      await queue.add('job', 'next');
     }
     return send();
   };
-  processWith(fault).worker(async () => {
-    await queue.add('job', 'next');
-    isRobbed = true;
-  });
+  processWith(fault).worker(() => (isRobbed = true));
   await until(() => first.isCompleted());
   expect(await queue.getCompletedCount()).toBe(1);
   isRobbed = false;

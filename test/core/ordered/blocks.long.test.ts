@@ -43,10 +43,10 @@ function usedQueue() {
   }
   cluster.run(1, asked(transaction([put('job/9999', 'v')])));
   const { store } = cluster.node(1);
-  const page = store.page.bind(store);
+  const scan = store.scan.bind(store);
   let rows = 0;
-  store.page = (...parts) => {
-    const found = page(...parts);
+  store.scan = (...parts) => {
+    const found = scan(...parts);
     rows += found.records.length;
     return found;
   };
