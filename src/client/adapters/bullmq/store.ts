@@ -9,6 +9,8 @@ import { Head } from './head.js';
 import type { Keys } from './keys.js';
 
 const NAMESPACE = 'bullmq';
+/** About 130,000 small jobs. With the usual 1 GiB, disk and memory grow for half a million. */
+export const HISTORY_BYTES = 256 * 1024 * 1024;
 const MOST_HEADS = 1024;
 
 /** What the queues and workers of one `bullmqBackend` share. It needs no closing. */
@@ -55,7 +57,8 @@ export class Store implements Storage {
       await this.namespace.revision();
     } catch (error) {
       if (this.client === null || !hasCode(error, 'INVALID')) throw error;
-      await this.client.admin.namespaces.create(NAMESPACE, { kind: 'ordered' });
+      const history = { bytes: HISTORY_BYTES };
+      await this.client.admin.namespaces.create(NAMESPACE, { kind: 'ordered', history });
       await this.namespace.revision();
     }
   }

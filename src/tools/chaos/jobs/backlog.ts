@@ -3,8 +3,8 @@ import process from 'node:process';
 import { Queue, setDefaultBackendFactory } from 'bullmq';
 
 import { bullmqBackend } from '../../../client/adapters/bullmq.js';
+import { HISTORY_BYTES } from '../../../client/adapters/bullmq/store.js';
 import { connect } from '../../../client/index.js';
-import { USUAL_HISTORY } from '../../../core/view/namespace.js';
 import { type LocalCluster, waitFor } from '../../harness/local-cluster.js';
 import { cpuMsOf, diskOf, meanOf, memoryOf, type Sample, thirdsOf } from '../ageing/measures.js';
 import { coverage } from '../coverage.js';
@@ -19,7 +19,7 @@ import {
   WORKERS,
 } from './queue.js';
 
-/** Jobs of a full run. They fill the default history in its first third. */
+/** Jobs of a full run. They fill the history and the write-ahead log in its first third. */
 export const ALL_JOBS = 1_000_000;
 const SAMPLES_IN_TENTH = 3;
 const BULK = 100;
@@ -28,9 +28,9 @@ const POLL_MS = 100;
 const RATE = 'jobs/s';
 
 /**
- * Passes `jobs` through a backlog of a tenth as many. A smaller run has a smaller history. Throws
- * if CPU time for each job, memory or disk is more than 10 % higher in the last third of the run
- * than in the second, or if the backlog has changed.
+ * Passes `jobs` through a backlog of a tenth as many. A smaller run has a smaller history, but
+ * may end before the write-ahead log is full. Throws if CPU time for each job, memory or disk is
+ * more than 10 % higher in the last third of the run than in the second, or the backlog changes.
  */
 export async function standingBacklog(
   cluster: LocalCluster,
@@ -43,7 +43,7 @@ export async function standingBacklog(
   await cluster.settled(SERVERS);
   await using kvs = await connect(cluster.clientOptions);
   if (jobs < ALL_JOBS) {
-    const history = { bytes: Math.ceil((USUAL_HISTORY.bytes * jobs) / ALL_JOBS) };
+    const history = { bytes: Math.ceil((HISTORY_BYTES * jobs) / ALL_JOBS) };
     await kvs.admin.namespaces.create(NAMESPACE, { kind: 'ordered', history });
   }
   setDefaultBackendFactory(bullmqBackend(kvs));

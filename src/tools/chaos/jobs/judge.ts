@@ -42,6 +42,8 @@ export function judge(
   const checkRuns = (name: string, attempts: number): void => {
     let last: JournalEntry | undefined;
     for (const entry of byName.get(name)!) {
+      // An acknowledgement may arrive after another worker has begun the next attempt.
+      if (entry.event === 'acknowledged' && entry.attempt < last!.attempt) continue;
       if (entry.event === 'start' && last !== undefined) {
         const wasKilled = (killsMs.get(last.pid) ?? Infinity) < entry.atMs;
         const isRepeat = entry.attempt === last.attempt && last.event !== 'acknowledged';
