@@ -20,6 +20,9 @@ interface Kind {
 }
 
 const upTo = (most: number): number => Math.ceil(Math.random() * most);
+const node = (name: string) => ({ name, queueName: QUEUE, data: {}, opts: JOB_OPTIONS });
+const write = (name: string) => ({ do: [{ set: WRITTEN + name, value: '1' }] });
+const retries = () => ({ attempts: 3, ...(upTo(2) === 1 && { backoff: upTo(200) }) });
 
 /** Adds jobs of all kinds, each in its own loop, and notes the outcome of each call. */
 export class Producer {
@@ -45,9 +48,6 @@ export class Producer {
       (options: (name: string) => JobsOptions, data: JobData = {}) =>
       ([name]: string[]) =>
         this.queue.add(name!, data, options(name!));
-    const node = (name: string) => ({ name, queueName: QUEUE, data: {}, opts: JOB_OPTIONS });
-    const write = (name: string) => ({ do: [{ set: WRITTEN + name, value: '1' }] });
-    const retries = () => ({ attempts: 3, ...(upTo(2) === 1 && { backoff: upTo(200) }) });
     return {
       plain: { everyMs: 0, add: one(() => ({})) },
       prioritized: { everyMs: 50, add: one(() => ({ priority: upTo(5) })) },

@@ -1,9 +1,9 @@
 // What the runs with BullMQ share.
 import { setTimeout as pause } from 'node:timers/promises';
 
+import type { ConnectOptions } from '../../../client/index.js';
 import { ClientProcess } from '../../harness/client-process.js';
 import type { LocalCluster } from '../../harness/local-cluster.js';
-import type { Status, Task } from './worker.js';
 
 export const SERVERS = 3;
 export const WORKERS = 4;
@@ -21,6 +21,18 @@ export interface JobData {
   /** Number of attempts that fail. */
   readonly failures?: number;
   readonly text?: string;
+}
+
+/** Without a `journal`, each job adds a job like itself, so that the backlog stays. */
+export type Task =
+  | { readonly type: 'start'; readonly options: ConnectOptions; readonly journal?: string }
+  | { readonly type: 'status' | 'memory' | 'close' };
+
+export interface Status {
+  readonly completed: number;
+  /** Jobs that are in their `busyMs`. */
+  readonly busy: number;
+  readonly errors: string[];
 }
 
 /** The process of a worker. It exits with this one. */

@@ -10,23 +10,11 @@ import { connect, type ConnectOptions } from '../../../client/index.js';
 import { serveTasks, sharedMs } from '../../harness/client-process.js';
 import { memoryMiB } from '../ageing/collector.js';
 import type { JournalEntry } from './judge.js';
-import { type JobData, QUEUE, QUEUE_OPTIONS } from './queue.js';
-
-/** Without a `journal`, each job adds a job like itself, so that the backlog stays. */
-export type Task =
-  | { readonly type: 'start'; readonly options: ConnectOptions; readonly journal?: string }
-  | { readonly type: 'status' | 'memory' | 'close' };
-
-export interface Status {
-  readonly completed: number;
-  /** Jobs that are in their `busyMs`. */
-  readonly busy: number;
-  readonly errors: string[];
-}
+import { type JobData, QUEUE, QUEUE_OPTIONS, type Task } from './queue.js';
 
 /** A job may be on several workers that are killed. The locks have BullMQ's default of 30 s. */
 const WORKER_OPTIONS = { concurrency: 16, stalledInterval: 5000, maxStalledCount: 1000 };
-const PLANNED_FAILURE = 'this attempt fails on purpose';
+const PLANNED_FAILURE = new Error('this attempt fails on purpose');
 
 const status = { completed: 0, busy: 0, errors: [] as string[] };
 let close: () => Promise<void>;
@@ -50,7 +38,7 @@ async function start(options: ConnectOptions, journal: string | undefined): Prom
       status.busy -= 1;
     }
     record('end', job, job.attemptsMade);
-    if (job.attemptsMade < failures) throw new Error(PLANNED_FAILURE);
+    if (job.attemptsMade < failures) throw PLANNED_FAILURE;
   };
   const worker = new Worker<JobData>(QUEUE, run, { ...QUEUE_OPTIONS, ...WORKER_OPTIONS });
   worker.on('completed', (job) => {
@@ -58,7 +46,7 @@ async function start(options: ConnectOptions, journal: string | undefined): Prom
     record('acknowledged', job, job.attemptsMade - 1);
   });
   worker.on('failed', (job, error) => {
-    if (job && error.message === PLANNED_FAILURE) record('acknowledged', job, job.attemptsMade - 1);
+    if (job && error === PLANNED_FAILURE) record('acknowledged', job, job.attemptsMade - 1);
     else status.errors.push(`job ${job?.name} failed: ${error.stack}`);
   });
   worker.on('error', (error) => status.errors.push(String(error.stack)));
