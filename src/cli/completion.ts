@@ -63,5 +63,8 @@ function fishScript(name: string, places: readonly Place[]): string {
 export function shellOf(text: string): ShellName {
   const shell = SHELLS.find((one) => one === text);
   if (shell !== undefined) return shell;
-  throw CommandError.usage('the shell is unknown', `accepted: ${SHELLS.join(', ')}`);
+  throw CommandError.usage(
+    'there is no completion script for this shell',
+    `accepted: ${SHELLS.join(', ')}`,
+  );
 }

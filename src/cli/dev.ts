@@ -67,7 +67,10 @@ export function devSettings(
   } = program.opts();
   if (ifDamaged === 'replace') {
     const hint = 'restore a backup into a new directory, or give --if-damaged salvage';
-    throw CommandError.usage('--dev has no other server to replace its data from', hint);
+    throw CommandError.usage(
+      '--if-damaged replace needs another server to copy the data from, and --dev has none',
+      hint,
+    );
   }
   if (sourceOf('logLevel') === 'default') program.setOptionValue('logLevel', 'warn');
   const kept = sourceOf('dataDir') === 'default' ? null : dataDir;

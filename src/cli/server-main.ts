@@ -210,7 +210,10 @@ export function main(argv: string[]): Promise<number> {
       }
       const { addresses: leader, isSecure } = parseUrl(named, 'the URL of the view leader');
       if (isSecure && options['certsDir'] === undefined) {
-        throw CommandError.usage('kvss:// needs the certificate of a server', 'give --certs-dir');
+        throw CommandError.usage(
+          'a kvss:// URL needs TLS, but this server has no certificate',
+          'give --certs-dir',
+        );
       }
       const reachable = {
         ...(listen !== undefined && { listen }),

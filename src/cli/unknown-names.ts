@@ -43,7 +43,11 @@ export function unknownName(program: Command, error: CommanderError): CommandErr
     return null;
   }
   const what = COMMAND_NAME.test(word) ? `unknown command '${word}'` : 'unknown command';
-  if (!isClient) return refusal(what, optionLike(word, options) ?? 'this program takes options');
+  if (!isClient)
+    return refusal(
+      what,
+      optionLike(word, options) ?? 'this program takes only options, and no commands',
+    );
   const names = command.commands.map((one) => one.name());
   const above = path.slice(1).map((one) => one.name());
   const lower = word.toLowerCase();

@@ -50,7 +50,10 @@ export function refuseChangedProgram(command: Command, argv: readonly string[]):
   if (command.registeredArguments.at(-1)?.name() !== 'command') return;
   const words = command.processedArgs.at(-1) as readonly string[];
   if (words.every((word, at) => word === argv.at(at - words.length))) return;
-  throw CommandError.usage('options follow the command to run', 'write -- before that command');
+  throw CommandError.usage(
+    'options stand after the name of the command to run, so they are ambiguous',
+    'write -- before the command to run',
+  );
 }
 
 /** Refuses `setr a=2 b=3`, which would write the value `b=3` to the key `a=2`. */

@@ -272,7 +272,10 @@ function placeOptions(
     );
   }
   if (moveFrom === viewStore) {
-    throw CommandError.usage('--move-from names the view store itself', 'name the former store');
+    throw CommandError.usage(
+      '--move-from and --view-store name the same store',
+      'give --move-from the former view store',
+    );
   }
   if (
     viewStore.includes('://') &&
@@ -304,7 +307,10 @@ function settings(options: OptionValues): Omit<Settings, 'given'> {
   const minInSync = options['minInSync'] ?? Math.min(2, replicas);
   if (minInSync > replicas) {
     const what = `--min-in-sync ${minInSync} is more than --replicas ${replicas}`;
-    throw CommandError.usage(what, 'no write could succeed; lower the one or raise the other');
+    throw CommandError.usage(
+      what,
+      'no write could succeed; lower --min-in-sync or raise --replicas',
+    );
   }
   if (heartbeatInterval * 2 > downAfter) {
     const what = '--heartbeat-interval is more than half of --down-after';

@@ -8,7 +8,12 @@ export type AnyNamespace = Pick<Namespace, 'json' | 'text'>;
 
 const HANDLE: ArgumentCheck = (value) => {
   const isHandle = typeof (value as Partial<AnyNamespace> | null)?.json === 'function';
-  return isHandle ? null : refused(value, 'the result of `await connect()`, or a handle');
+  return isHandle
+    ? null
+    : refused(
+        value,
+        'the client that `await connect()` or `await open()` returns, or `client.namespace(name)`',
+      );
 };
 
 /** Throws `INVALID` for wrong arguments of an adapter. `kinds`: its options beside `prefix`. */

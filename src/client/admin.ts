@@ -56,7 +56,7 @@ const SCOPES = '`kvs-client namespace list` shows the namespaces';
 /** Random bytes of a token. */
 const TOKEN_BYTES = 32;
 
-const LEAVE_OUT = 'leave the field out if that is meant';
+const LEAVE_OUT = 'if you mean to give no value, leave the field out';
 const REPLICAS = optional(whole(1, LIMITS.replicas));
 const SHARD = whole(1, LIMITS.servers);
 const DRY_RUN = fields<api.DryRunOptions>({ ...CALL, dryRun: IS_SET });

@@ -11,7 +11,7 @@ import type { Bytes, CallOptions } from './api/calls.js';
  * arguments first. `test/client/arguments.long.test.ts` fails for a method that does not.
  */
 
-const USE_JSON = 'write other values with a handle for JSON: `kvs.json().set(key, value)`';
+const USE_JSON = 'write other values as JSON: `kvs.json().set(key, value)`';
 
 /** Why a value is refused. */
 interface Problem {
@@ -94,7 +94,9 @@ export function oneOf(...words: readonly string[]): ArgumentCheck {
   const accepted = words.map((word) => `'${word}'`).join(', ');
   return (value) => {
     if (typeof value !== 'string') return refused(value, accepted);
-    return words.includes(value) ? null : { path: '', is: 'is another string', accepted };
+    return words.includes(value)
+      ? null
+      : { path: '', is: 'is not one of the known strings', accepted };
   };
 }
 

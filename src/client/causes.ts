@@ -10,7 +10,8 @@ type Row = readonly [RegExp, (address: string) => string, hint: string];
 
 /** Describes a view without buckets. `servers`: number of registered servers. */
 export function unfounded(servers: number): Cause {
-  const registered = servers === 0 ? 'no server has registered' : `${servers} registered so far`;
+  const registered =
+    servers === 0 ? 'no server has registered' : `${servers} of its servers registered so far`;
   return {
     what: `the cluster is not founded yet: ${registered}`,
     hint: 'start servers with --leader; `kvs-client status` says what else is missing',
@@ -50,7 +51,7 @@ const ROWS: readonly Row[] = [
   [
     /KeyValueService\/\w+ is not served here/,
     (address) => `${address} is a view leader, not a server`,
-    'name it with --leader, without --server',
+    'give this address to --leader, and leave out --server',
   ],
   [
     /unimplemented|is not served here|status code 4\d\d|not SETTINGS|Protocol error/i,

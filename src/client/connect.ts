@@ -112,7 +112,10 @@ function withUrl(given: string | undefined, options: ConnectOptions): ConnectOpt
   const { addresses, gateways, tls } = options;
   if (given === undefined && (addresses ?? gateways) !== undefined) return options;
   if (addresses !== undefined)
-    throw invalid('options.addresses is given together with a URL', 'name one');
+    throw invalid(
+      'options.addresses is given together with a URL',
+      'give either the URL or options.addresses',
+    );
   const url = (
     given ??
     (process.env['KVS_URL'] || process.env['KVS_LEADER'] || DEFAULT_ADDRESS)
@@ -120,7 +123,10 @@ function withUrl(given: string | undefined, options: ConnectOptions): ConnectOpt
   if (!url.includes('://')) return { ...options, addresses: url };
   const { isSecure, ...named } = parseUrl(url, given === undefined ? 'KVS_URL' : 'the URL');
   if (isSecure && tls === false)
-    throw invalid('options.tls is false, but kvss:// requires TLS', 'name one');
+    throw invalid(
+      'options.tls is false, but kvss:// requires TLS',
+      'use kvs://, or leave out `tls: false`',
+    );
   const namespace = options.namespace ?? named.namespace;
   const failFast = options.failFast ?? named.failFast;
   return { ...options, addresses: named.addresses, namespace, failFast, tls: tls ?? isSecure };

@@ -133,7 +133,7 @@ export function textOrBytes(key: Key): string | Buffer {
 }
 
 function jsonOf(value: unknown, name: string): string {
-  const accepted = 'what JSON.stringify converts';
+  const accepted = 'a value that JSON.stringify can convert';
   let text: string | undefined;
   try {
     text = JSON.stringify(value);
@@ -146,6 +146,6 @@ function jsonOf(value: unknown, name: string): string {
 function undecodable(key: Key, expected: string): KvsError {
   const shown = textOrBytes(key);
   const name = typeof shown === 'string' ? JSON.stringify(shown) : `0x${shown.toString('hex')}`;
-  const hint = 'read it with a handle of bytes, overwrite it, or choose a prefix without it';
+  const hint = 'read the value as bytes, overwrite it, or choose a prefix that excludes the key';
   return KvsError.ofProcess('UNDECODABLE', `the value of the key ${name} is not ${expected}`, hint);
 }

@@ -168,7 +168,8 @@ export class Handle implements Record<Method, unknown> {
         const timer = clock.setTimeout(giveWay, CHANGE_MS);
         const wanted = await changed.finally(() => clock.clear(timer));
         if (wanted === undefined) return this.#entryOf(name, before);
-        const value = wanted === DELETE ? null : format.encode(wanted, 'the result of change');
+        const value =
+          wanted === DELETE ? null : format.encode(wanted, 'the result of the function `change`');
         const version = await write(value, options.ttlMs);
         return value && format.entry({ ...this.#foundOf(name, before), value, version });
       });

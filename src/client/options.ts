@@ -191,7 +191,11 @@ function compared(kind: ArgumentCheck): ArgumentCheck {
   return (value) => {
     if (!isRecord(value)) return one(value);
     if (Object.keys(value).length > 0) return bounds(value);
-    return { path: '', is: 'compares nothing', accepted: 'greater, less or not' };
+    return {
+      path: '',
+      is: 'compares nothing',
+      accepted: 'an object with `greater`, `less` or `not`',
+    };
   };
 }
 
@@ -212,7 +216,11 @@ function conditionWith(compare: ArgumentCheck): ArgumentCheck {
       return { path: '.key', is: 'is missing', accepted: 'a key, a prefix, or a start and an end' };
     }
     if (!names.every((name) => name in PLACE)) return null;
-    return { path: '', is: 'compares nothing', accepted: 'a key with what it must have' };
+    return {
+      path: '',
+      is: 'compares nothing',
+      accepted: 'a key and a comparison, such as `{ key, exists: true }`',
+    };
   };
 }
 

@@ -94,5 +94,9 @@ export function briefly(work: unknown): Promise<void> {
 
 /** The error of every call to a closed client. Retrying does not help. */
 export function closedError(): KvsError {
-  return KvsError.ofProcess('CLOSED', 'the client is closed', 'connect a new one');
+  return KvsError.ofProcess(
+    'CLOSED',
+    'the client is closed',
+    'create a new client with `connect()` or `open()`',
+  );
 }

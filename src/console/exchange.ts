@@ -84,7 +84,10 @@ export function checkOrigin({ method, headers }: IncomingMessage): void {
     throw KvsError.ofCode(Code.NotAllowed, 'the request comes from another site', hint);
   }
   if (method !== 'POST' || headers['content-type'] !== 'application/json') {
-    throw KvsError.ofCode(Code.Invalid, 'a call is a POST with the type application/json');
+    throw KvsError.ofCode(
+      Code.Invalid,
+      'a call to the console must be a POST with the type application/json',
+    );
   }
 }
 
@@ -92,7 +95,8 @@ export function checkOrigin({ method, headers }: IncomingMessage): void {
 export async function readJson(request: IncomingMessage): Promise<unknown> {
   // Node.js reads no more than the announced length.
   const length = Number(request.headers['content-length']);
-  if (Number.isNaN(length)) throw KvsError.ofCode(Code.Invalid, 'a call needs a Content-Length');
+  if (Number.isNaN(length))
+    throw KvsError.ofCode(Code.Invalid, 'a call to the console needs a Content-Length');
   if (length > BODY_BYTES) {
     const why = `the request has ${length} bytes; the limit is ${BODY_BYTES}`;
     throw KvsError.ofCode(Code.TooLarge, why);
@@ -108,7 +112,10 @@ export async function readJson(request: IncomingMessage): Promise<unknown> {
   } catch {
     // The connection has closed, or the text is no JSON.
   }
-  throw KvsError.ofCode(Code.Invalid, 'the request is not a valid call in JSON');
+  throw KvsError.ofCode(
+    Code.Invalid,
+    'the body of the request is not a valid console call in JSON',
+  );
 }
 
 /** Most characters of a request outside its strings. */

@@ -179,7 +179,10 @@ export class ConsoleSite implements Site {
     check('request', body, accepted);
     const audit = isChange ? this.host.audit : null;
     if (audit?.isBehind(user.name) === true) {
-      throw KvsError.ofCode(Code.Overloaded, 'the audit log has not written earlier changes yet');
+      throw KvsError.ofCode(
+        Code.Overloaded,
+        'the audit log has not written earlier changes yet, so this change was refused',
+      );
     }
     let outcome = 'OK';
     try {
@@ -201,7 +204,7 @@ async function checkToken({ views }: ApiClient): Promise<void> {
     if (!(error instanceof KvsError) || error.code !== 'UNAVAILABLE') throw error;
     throw KvsError.ofCode(
       Code.Unavailable,
-      'this standby cannot verify the token, and reaches no active view leader',
+      'this standby view leader cannot verify the token, and reaches no active view leader',
       'sign in with another token, or read `/readyz` of this port, which needs none',
     );
   }

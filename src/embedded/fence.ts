@@ -32,7 +32,7 @@ export class OwnerFence {
       }
       for (const daemon of DAEMONS) symlinkSync(join('..', daemon), this.pathOf(daemon));
     } catch (error) {
-      const what = `the store cannot create its links: ${(error as Error).message}`;
+      const what = `the store cannot create its symbolic links: ${(error as Error).message}`;
       const hint = 'use a file system that has free space, and supports symbolic links';
       throw KvsError.ofProcess('FAILED', what, hint, error);
     }
@@ -47,7 +47,11 @@ export class OwnerFence {
   check(): void {
     const found = DAEMONS.map((one) => lstatSync(this.pathOf(one), { throwIfNoEntry: false }));
     if (found.every((one) => one?.isSymbolicLink())) return;
-    throw KvsError.ofProcess('FAILED', 'files were removed while the store started', 'try again');
+    throw KvsError.ofProcess(
+      'FAILED',
+      'files in the data directory were removed while the store started',
+      'try again',
+    );
   }
 
   /** Replaces the links in the message of an error by their targets, which outlast the owner. */

@@ -113,7 +113,8 @@ export function requestInnerSockets(dataDir: string): void {
 export function shortPath(folder: string): { readonly path: string; close(): void } {
   if (Buffer.byteLength(folder) <= MOST_FOLDER_BYTES)
     return { path: folder, close: () => undefined };
-  if (!existsSync('/proc/self/fd')) throw new Error(`${folder} is too long for a socket`);
+  if (!existsSync('/proc/self/fd'))
+    throw new Error(`the path ${folder} is too long for a Unix socket`);
   const descriptor = openSync(folder, constants.O_DIRECTORY);
   return { path: `/proc/self/fd/${descriptor}`, close: () => closeSync(descriptor) };
 }

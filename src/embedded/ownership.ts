@@ -124,7 +124,8 @@ export class Ownership {
       let folder = '';
       try {
         folder = parent === null ? former : mkdtempSync(resolve('/', parent, prefix));
-        if (Buffer.byteLength(folder) > MOST_FOLDER_BYTES) throw new Error('the path is too long');
+        if (Buffer.byteLength(folder) > MOST_FOLDER_BYTES)
+          throw new Error('the path of the temporary directory is too long for a Unix socket');
         for (const name of SOCKETS) rmSync(join(folder, name), { force: true });
         await this.acceptUsers(folder);
         return folder;

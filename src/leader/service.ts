@@ -225,7 +225,7 @@ export function leaderService(
       const { name, maxBytes } = request;
       const answer =
         maxBytes === undefined
-          ? unchanged('INVALID', 'the request has no max_bytes')
+          ? unchanged('INVALID', 'the request to change a quota has no max_bytes')
           : await driver.namespaces((all) => all.setQuota(name, maxBytes));
       if (answer.ok) done(null, { epoch: driver.view.epoch });
       else done(commandError(answer));

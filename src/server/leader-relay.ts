@@ -89,7 +89,10 @@ export function leaderRelay(
 
 /** Returns why a server refuses a call that only a view leader serves. `leader`: '' if unknown. */
 export function notLeaderText(leader: string): string {
-  return `this is a server; name its view leader${leader && `: --leader ${leader}`}`;
+  return (
+    'this is a server, not a view leader; name its view ' +
+    `leader${leader && `: --leader ${leader}`}`
+  );
 }
 
 /** Passes a refusal on. Any other failure gets the code that states whether the call was sent. */

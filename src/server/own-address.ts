@@ -120,7 +120,9 @@ export class OwnAddress {
     const isOnlyFour = this.options.listen?.startsWith('0.0.0.0') === true;
     const record = records.find((one) => !isOnlyFour || !isIPv6(one)) ?? records[0] ?? name;
     if (isOnlyFour && isIPv6(record) && !isLoopback(record)) {
-      throw new Error("it has an IPv6 address, and 0.0.0.0 opens only IPv4; use --listen '[::]'");
+      throw new Error(
+        "the view leader has an IPv6 address, and 0.0.0.0 opens only IPv4; use --listen '[::]'",
+      );
     }
     return sourceTowards(record, port);
   }

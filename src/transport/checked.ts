@@ -33,7 +33,9 @@ export function readerOf({
     const bytes = trim?.(whole) ?? whole;
     if (name !== undefined) checkRanges(name, bytes);
     else if (isOfNames && bytes.length > NAMES_BYTES) {
-      throw new WireError(`the request has ${bytes.length} bytes; accepted: ${NAMES_BYTES}`);
+      throw new WireError(
+        `the request has ${bytes.length} bytes; accepted: at most ${NAMES_BYTES}`,
+      );
     }
     return requestDeserialize(bytes);
   };

@@ -19,5 +19,8 @@ export interface OwnCluster {
 export function clusterRefusal(named: string, own: OwnCluster): Partial<ServiceError> | null {
   if (named === own.id) return null;
   if (own.obstacle !== '') return unavailableError('UNAVAILABLE', own.obstacle);
-  return serviceError(Code.WrongCluster, `this process does not belong to cluster ${named}`);
+  return serviceError(
+    Code.WrongCluster,
+    `the contacted process does not belong to cluster ${named}`,
+  );
 }

@@ -22,7 +22,7 @@ export function unavailableError(code: ErrorCode, detail: string): Partial<Servi
 
 /** Creates the refusal of a standby. `active`: address of the active view leader; '' if unknown. */
 export function standbyError(active: string): Partial<ServiceError> {
-  const next = active === '' ? 'try another one' : `the active one is at ${active}`;
+  const next = active === '' ? 'try another view leader' : `the active one is at ${active}`;
   const error = unavailableError(STANDBY, `this view leader is a standby; ${next}`);
   if (/^[\x21-\x7e]+$/.test(active)) error.metadata!.set(LEADER_FIELD, active);
   return error;

@@ -341,7 +341,8 @@ export class Listener implements ServiceHost {
     const stated = valueOf(fields, BUILD_FIELD);
     if (stated === undefined) return null;
     const caller = buildIn(stated);
-    if (caller === null) return serviceError(Code.Invalid, `${BUILD_FIELD} is malformed`);
+    if (caller === null)
+      return serviceError(Code.Invalid, `the header ${BUILD_FIELD} is malformed`);
     const problem = callerProblem(caller, this.options.protocol());
     return problem && preconditionError(problem.code, problem.text);
   }

@@ -89,7 +89,7 @@ function fileAnswer(registry: FileRegistry, name: string | undefined, asked: str
     for (const { name: dependency } of found.dependencies) add(dependency);
   };
   if (name !== undefined) add(name);
-  if (files.size === 0) return failure(status.NOT_FOUND, `${asked} is not known here`);
+  if (files.size === 0) return failure(status.NOT_FOUND, `gRPC reflection does not know ${asked}`);
   const fileDescriptorProto = Array.from(files.values(), (bytes) => Buffer.from(bytes));
   return { $case: 'fileDescriptorResponse', value: { fileDescriptorProto } };
 }

@@ -61,7 +61,7 @@ export function bindError(address: string, flag: string, error: NodeJS.ErrnoExce
   }
   if (error.code === 'EACCES') {
     const hint = 'choose a port above 1023';
-    return KvsError.ofProcess('NO_ACCESS', `may not listen on ${address}`, hint, error);
+    return KvsError.ofProcess('NO_ACCESS', `this user may not listen on ${address}`, hint, error);
   }
   const own = ['127.0.0.1', ...externalHosts()].join(', ');
   const hint = `give ${flag} an address of this machine (${own}), or ${ALL_INTERFACES} for all`;

@@ -122,10 +122,10 @@ function credentialsOf(store: string, options: EtcdOptions, env: NodeJS.ProcessE
     refuse('--etcd-cert and --etcd-key require each other', 'give both, or neither');
   }
   if (user === undefined && passwordFile !== undefined) {
-    refuse('there is a password but no user', 'give --etcd-user');
+    refuse('--etcd-password-file is given without a user', 'give --etcd-user');
   }
   if (user !== undefined && (passwordFile ?? given) === undefined) {
-    refuse('the user has no password', 'give --etcd-password-file, or set ETCDCTL_PASSWORD');
+    refuse('the etcd user has no password', 'give --etcd-password-file, or set ETCDCTL_PASSWORD');
   }
   const read = (path: string): Promise<string> => readSetting(store, path);
   return {

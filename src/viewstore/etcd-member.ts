@@ -119,7 +119,7 @@ export class EtcdMember {
   private async connect(): Promise<GrpcJsChannel> {
     this.connectedAtMs = performance.now();
     const tls = await this.tls();
-    if (this.isClosed) throw new Error('the store is closed');
+    if (this.isClosed) throw new Error('the view store is closed');
     const channel = new GrpcJsChannel(this.address, {
       ...CHANNEL,
       credentials: credentialsOf(tls),

@@ -199,7 +199,7 @@ async function runPlugin(
     running.child.stdin?.end();
     const { status } = JSON.parse((await running).stdout) as { status: PluginStatus };
     if (status.token || status.clientKeyData) return status;
-    throw new Error('no credentials');
+    throw new Error('the credential plugin returned no token and no client key');
   } catch (error) {
     const { code } = error as { code?: string | number | null };
     const what = `the plugin ${command} returned no credentials${code ? ` (code ${code})` : ''}`;

@@ -172,7 +172,7 @@ export class KubernetesViewStore implements ViewStore {
       try {
         const access = await found;
         const { token, ...tls } = await access.credentials();
-        if (this.isClosed) throw new Error('the store is closed');
+        if (this.isClosed) throw new Error('the view store is closed');
         ({ server } = access);
         const { namespace, name } = this.place;
         const secrets = `${server}/api/v1/namespaces/${namespace}/secrets`;
@@ -245,7 +245,8 @@ async function exchange(
   let text = '';
   for await (const part of response.setEncoding('utf8')) {
     text += part;
-    if (text.length > MOST_ANSWER_BYTES) throw new Error('the answer is too large');
+    if (text.length > MOST_ANSWER_BYTES)
+      throw new Error('the answer of the Kubernetes API server is too large');
   }
   const status = response.statusCode ?? 0;
   try {

@@ -37,7 +37,7 @@ export async function moveView(
     }
     await from.write(former.version, bytes, AbortSignal.timeout(CALL_MS));
   }
-  throw refusal(`${from.name} keeps changing`, 'stop its view leaders, and try again');
+  throw refusal(`the view in ${from.name} keeps changing`, 'stop its view leaders, and try again');
 }
 
 async function placeOf(store: ViewStore) {

@@ -170,7 +170,7 @@ class Check {
       const number = Math.floor(tag / 8);
       // The generated code would stop at 0, and take a larger number for that of another field.
       if (number === 0 || number > LAST_FIELD) {
-        throw new WireError(`a field has the invalid number ${number}`);
+        throw new WireError(`a protobuf field has the invalid number ${number}`);
       }
       const field = shape.fields[number];
       const range = field?.range ?? null;
@@ -183,7 +183,7 @@ class Check {
       }
       single += 1;
       if (single > REPEATED * shape.fields.length + OTHERS) {
-        throw new WireError(`${shape.name} repeats the same fields too often`);
+        throw new WireError(`the protobuf message ${shape.name} repeats the same fields too often`);
       }
       if (field?.wire === wire) {
         this.value(field, range);
@@ -193,7 +193,7 @@ class Check {
         input.skip(tag);
       }
     }
-    if (input.at > end) throw new WireError('the message is truncated');
+    if (input.at > end) throw new WireError('the protobuf message is truncated');
     if ((met & shape.needed) !== shape.needed) throw missing(shape, met);
   }
 
@@ -209,7 +209,8 @@ class Check {
       input.end = end;
     } else input.skip(wire);
     this.elements += field.wire === Wire.varint ? count / NUMBERS : count;
-    if (this.elements > MOST_ELEMENTS) throw new WireError('the message has too many elements');
+    if (this.elements > MOST_ELEMENTS)
+      throw new WireError('the protobuf message has too many elements');
     return count;
   }
 
@@ -271,7 +272,9 @@ function tooMany({ name, type }: Field, range: Many, count: number): OutOfRange 
 function missing({ fields, needed }: Shape, met: number): OutOfRange {
   const field = fields.find((one) => one !== undefined && (one.bit & needed & ~met) !== 0);
   if (field?.range === undefined || field.range === null)
-    throw new Error('bug: nothing is missing');
+    throw new Error(
+      'bug: a protobuf message was refused for a missing field, but has all required fields',
+    );
   const is = field.wire === Wire.bytes ? 'is empty' : 'is 0';
   return new OutOfRange(field.name, is, described(field.range, field.type));
 }
@@ -286,12 +289,12 @@ function numberAt(input: ProtobufReader): number {
   }
   value = 0;
   for (let factor = 1; factor <= LAST_FACTOR; factor *= 128) {
-    if (input.at >= end) throw new WireError('the message is truncated');
+    if (input.at >= end) throw new WireError('the protobuf message is truncated');
     const byte = buffer[input.at++] ?? 0;
     value += (byte & 0x7f) * factor;
     if (byte < 0x80) return value;
   }
-  throw new WireError('a number has more than ten bytes');
+  throw new WireError('a protobuf varint has more than ten bytes');
 }
 
 const LAST_FACTOR = 128 ** 9;

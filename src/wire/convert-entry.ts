@@ -59,13 +59,15 @@ export function runOf(
   for (const entry of entries) {
     sequence += 1;
     if (entry.sequence === sequence) continue;
-    throw new WireError(`entry ${entry.sequence} stands where ${sequence} belongs`);
+    throw new WireError(
+      `log entries are out of order: got entry ${entry.sequence}, expected ${sequence}`,
+    );
   }
   return entries.length === 0 ? null : EntryRun.of(entries, encoded);
 }
 
 export function entryFromWire(entry: wire.Entry): Entry {
-  if (!KINDS.has(entry.kind)) throw new WireError(`unknown entry kind ${entry.kind}`);
+  if (!KINDS.has(entry.kind)) throw new WireError(`a log entry has the unknown kind ${entry.kind}`);
   const kind = entry.kind as unknown as EntryKind;
   const draft = Entry.draft(kind, entry.sequence, entry.ballot);
   draft.version = entry.version;

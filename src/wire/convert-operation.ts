@@ -27,12 +27,13 @@ const CONDITIONS = new Set<number>(Object.values(ConditionKind));
 const RESULT_CODES = new Set<number>(Object.values(Code));
 
 export function conditionFromWire(kind: number): ConditionKind {
-  if (!CONDITIONS.has(kind)) throw new WireError(`unknown condition ${kind}`);
+  if (!CONDITIONS.has(kind)) throw new WireError(`the request has the unknown condition ${kind}`);
   return kind as ConditionKind;
 }
 
 export function codeFromWire(code: number): Code {
-  if (!RESULT_CODES.has(code)) throw new WireError(`unknown result code ${code}`);
+  if (!RESULT_CODES.has(code))
+    throw new WireError(`the answer has the unknown result code ${code}`);
   return code as Code;
 }
 

@@ -49,7 +49,10 @@ function leasedFromWire<T extends { lease: string }>(
 
 function known<T extends number>(names: Readonly<Record<string, T>>, number: number): T {
   const found = Object.values(names).find((one) => one === number);
-  if (found === undefined) throw new WireError(`the unknown number ${number}`);
+  if (found === undefined)
+    throw new WireError(
+      `a sort field, a compared field or a relation has the unknown number ${number}`,
+    );
   return found;
 }
 

@@ -233,7 +233,7 @@ export function peerMessageToWire(message: PeerMessage): wire.PeerMessage {
 
 /** Converts a message whose ranges `check.ts` has verified. */
 export function peerMessageFromWire({ message }: wire.PeerMessage): PeerMessage {
-  const { $case, value } = required(message, 'kind that this server knows');
+  const { $case, value } = required(message, 'content of a kind that this server knows');
   const converter: Converter<Kind> = CONVERTERS[$case];
   return converter.fromWire(value);
 }

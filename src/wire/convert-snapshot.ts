@@ -32,7 +32,8 @@ export function snapshotToWire(request: SnapshotRequest): wire.SnapshotRequest {
 export function snapshotFromWire(request: wire.SnapshotRequest): SnapshotRequest {
   const { committed, start, end, keys } = request;
   const step = Object.values(SnapshotStep).find((known) => known === (request.step as number));
-  if (step === undefined) throw new WireError(`a snapshot has the unknown step ${request.step}`);
+  if (step === undefined)
+    throw new WireError(`a snapshot request has the unknown step ${request.step}`);
   const names = { start: toBinary(start), end: toBinary(end), keys: keys.map(toBinary) };
   return { ...request, ...names, step, committed: committed.map(committedFromWire) };
 }

@@ -17,7 +17,8 @@ export function launchToWire(launch: Launch): wire.Launch {
 
 export function memberFromWire(member: wire.Member): Member {
   const state = Object.values(MemberState).find((known) => known === (member.state as number));
-  if (state === undefined) throw new WireError(`a member has the unknown state ${member.state}`);
+  if (state === undefined)
+    throw new WireError(`a server in the cluster view has the unknown state ${member.state}`);
   const { slowness, build, emptied, launch, ...more } = member;
   return {
     ...more,
@@ -44,7 +45,7 @@ function rowToWire({ seal, ...row }: LogRow): wire.LogRow {
 
 function rowFromWire({ seal, ...row }: wire.LogRow): LogRow {
   if ([row.replicas, row.target, row.before].some((set) => new Set(set).size < set.length)) {
-    throw new WireError(`log ${row.log} names a server twice`);
+    throw new WireError(`the cluster view is invalid: log ${row.log} names a server twice`);
   }
   const ending = row.ending.length === 0 ? null : row.ending;
   return { ...row, ending, ...(seal && { seal }) };
@@ -55,7 +56,7 @@ function tableFromWire(rows: readonly wire.LogRow[]): Pick<View, 'rows' | 'logs'
   const table = tableOf(rows.map(rowFromWire));
   const buckets = rows.reduce((sum, row) => sum + row.buckets.length, 0);
   if (table === null || table.rows.length !== buckets || table.logs.size !== rows.length) {
-    throw new WireError('the logs of a view do not have each bucket once');
+    throw new WireError('the cluster view is invalid: its logs do not have each bucket once');
   }
   return table;
 }
@@ -170,12 +171,18 @@ export function viewFromWire(view: wire.View): View {
   const parameters = parametersFromWire(required(view.parameters, 'view parameters'));
   const table = tableFromWire(view.logs);
   if (table.rows.length % Math.max(1, parameters.bucketCount) !== 0) {
-    throw new WireError(`${table.rows.length} buckets in pools of ${parameters.bucketCount}`);
+    throw new WireError(
+      `the cluster view has ${table.rows.length} buckets, which is not a multiple of ` +
+        `${parameters.bucketCount}`,
+    );
   }
   for (const { log, replicas, target } of view.logs) {
     const unknown = [...replicas, ...target].find((server) => !members.has(server));
     if (unknown === undefined && replicas.length > 0) continue;
-    throw new WireError(`log ${log} is held by ${unknown ?? 'no'} server of the view`);
+    throw new WireError(
+      `the cluster view is invalid: log ${log} is held by ` +
+        `${unknown === undefined ? 'no server' : `the unknown server ${unknown}`}`,
+    );
   }
   return {
     clusterId: view.clusterId,

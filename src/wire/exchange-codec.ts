@@ -166,7 +166,7 @@ export function readRequest(
     if (tag === Tag.operations) {
       const end = input.lengthEnd();
       if (bounds.length === 2 * MOST.operations) {
-        throw new WireError(`a frame must have at most ${MOST.operations} operations`);
+        throw new WireError(`one message must have at most ${MOST.operations} operations`);
       }
       bounds.push(input.at, end);
       input.at = end;

@@ -134,7 +134,7 @@ export function readPeerRequest(bytes: Buffer): {
     if (tag === Tag.messages) {
       input.end = input.lengthEnd();
       if (messages.length === MOST.messages) {
-        throw new WireError(`a frame must have at most ${MOST.messages} messages`);
+        throw new WireError(`a batch between servers must have at most ${MOST.messages} messages`);
       }
       messages.push(readMessage(input));
       input.end = bytes.length;

@@ -63,28 +63,28 @@ export class ProtobufReader {
     }
     this.at += 4;
     for (let factor = 2 ** 28; factor <= LAST_FACTOR; factor *= 128) {
-      if (this.at >= end) throw new WireError('the message is truncated');
+      if (this.at >= end) throw new WireError('the protobuf message is truncated');
       const byte = buffer[this.at++]!;
       value += (byte & 0x7f) * factor;
       if (byte >= 0x80) continue;
       if (value > Number.MAX_SAFE_INTEGER) break;
       return value;
     }
-    throw new WireError('a number is larger than 2^53 - 1');
+    throw new WireError('a number in the protobuf message is larger than 2^53 - 1');
   }
 
   int64(): Int64 {
     const { buffer, at: start } = this;
     const end = Math.min(this.end, start + INT64_BYTES);
     while (this.at < end) if (buffer[this.at++]! < 0x80) return readInt64(buffer, start, this.at);
-    throw new WireError('a varint is not terminated');
+    throw new WireError('a protobuf varint is not terminated');
   }
 
   /** Reads the length of a field of bytes and returns where the field ends. */
   lengthEnd(): number {
     const length = this.varint();
     const end = this.at + length;
-    if (end > this.end) throw new WireError('the message is truncated');
+    if (end > this.end) throw new WireError('the protobuf message is truncated');
     return end;
   }
 
@@ -172,9 +172,9 @@ export class ProtobufReader {
         this.at += 4;
         break;
       default:
-        throw new WireError(`a field has the unknown wire type ${tag & 7}`);
+        throw new WireError(`a protobuf field has the unknown wire type ${tag & 7}`);
     }
-    if (this.at > this.end) throw new WireError('the message is truncated');
+    if (this.at > this.end) throw new WireError('the protobuf message is truncated');
   }
 
   private isAt(bytes: Buffer, start: number, end: number): boolean {

@@ -113,7 +113,7 @@ test.each([
   [['--key-format', 'hex', 'elect', '00', 'v'], '`elect` does not use --key-format'],
   [['view', '--watch', 'change', '--servers', '1'], '`view change` does not use --watch'],
   [['lock', '--ttl', '5s', 'list'], '`lock list` does not use --ttl'],
-  [['lock', 'name', 'sort', '-o', 'json'], 'write -- before that command'],
+  [['lock', 'name', 'sort', '-o', 'json'], 'write -- before the command to run'],
   [['call', 'KeyValueService', '{}'], 'SERVICE/METHOD'],
   [['backup', 'gs://bucket/key'], 'gs:// is not supported'],
   [['backup', 's3:/bucket/key'], 's3://BUCKET/KEY'],

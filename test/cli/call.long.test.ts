@@ -113,7 +113,11 @@ describe('refuses', () => {
     ['KeyValueService/SetR', '{"writes": {}}', 'writes does not take this value; accepted: list'],
     ['KeyValueService/SetR', '{"client_sequence": 9007199254740993}', 'client_sequence is too'],
     ['KeyValueService/Frob', '{}', 'KeyValueService has no such method; accepted: '],
-    ['Frob/Get', '{}', 'has this service; write SERVICE/METHOD; services: KeyValueService, '],
+    [
+      'Frob/Get',
+      '{}',
+      'has the named gRPC service; write SERVICE/METHOD; services: KeyValueService, ',
+    ],
   ])('%s %s', async (method, json, problem) => {
     const { code, stderr } = await call([method, json]);
     expect({ code, stderr }).toEqual({ code: 2, stderr: expect.stringContaining(problem) });

@@ -114,7 +114,7 @@ test.each([
 });
 
 test.each([
-  ['start', "unknown command 'start'", 'this program takes options'],
+  ['start', "unknown command 'start'", 'this program takes only options, and no commands'],
   ['insecure', "unknown command 'insecure'", 'did you mean --insecure?'],
   ['--log-levle=info', "unknown option '--log-levle'", 'see kvs-server --help'],
   ['--log-levle', "unknown option '--log-levle'", 'did you mean --log-level?'],

@@ -59,7 +59,7 @@ describe('without a terminal', () => {
     expect(told.stderr.split('\n')).toEqual([
       expect.stringContaining('NOT_FOUND'),
       expect.stringContaining('unknown command'),
-      expect.stringContaining('standard input holds the commands'),
+      expect.stringContaining('the shell reads its commands there'),
       '',
     ]);
   });

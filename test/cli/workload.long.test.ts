@@ -355,7 +355,10 @@ describe('kvs-client bench', () => {
     const refusals = [
       [['--workload', 'g'], 'there is no workload "g"'],
       [['--workload', 'a', '--mix', 'x'], '--mix requires a file with workloads'],
-      [['--workload', 'data/production-cache-workloads.csv'], 'the file has several mixes'],
+      [
+        ['--workload', 'data/production-cache-workloads.csv'],
+        'the workload file has several mixes of operations',
+      ],
       [['--workload', 'data/navaids.csv', '--mix', 'x'], 'holds no mixes'],
       [['--value-size', '2MiB'], 'A value has from 1 byte to 1.5MiB'],
     ] as const;

@@ -27,7 +27,7 @@ test('clients of a process share a stream, which the last of them closes', async
 
   const unanswered = ask(link, get('k'));
   second.close();
-  expect(await unanswered).toEqual({ sent: false, why: 'the link was closed' });
+  expect(await unanswered).toEqual({ sent: false, why: 'the connection to the server was closed' });
   expect(await ask(first.to(address), get('k'))).toBeInstanceOf(Result);
   expect(streams).toBe(2);
   first.close();

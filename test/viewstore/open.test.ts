@@ -32,7 +32,7 @@ test.each([
   [{ cacert: '/absent/ca.crt' }, 'cannot read /absent/ca.crt'],
   [{ user: 'kvs' }, 'no password'],
   [{ user: `kvs:${SECRET}` }, 'no password'],
-  [{ passwordFile: 'password' }, 'no user'],
+  [{ passwordFile: 'password' }, 'without a user'],
 ])('the options %j of etcd are refused at the start', async (etcd, text) => {
   await expectRefusal('etcd://a,b:1,[::1]/name', { etcd }, text);
 });

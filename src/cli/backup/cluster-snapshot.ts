@@ -47,7 +47,10 @@ export async function askEachLog(
     });
     if (missing.length === 0) return;
     if (performance.now() > deadlineMs) {
-      throw KvsError.ofCode(Code.Unavailable, `a primary has not received epoch ${epoch}`);
+      throw KvsError.ofCode(
+        Code.Unavailable,
+        `a primary server has not received the cluster view of epoch ${epoch} in time`,
+      );
     }
     const asked = missing.map((bucket) => calls.snapshot(bucket, snapshotRequest(step)));
     const answers = (await Promise.all(asked)).filter((answer) => answer.epoch >= epoch);
@@ -85,7 +88,9 @@ export class ClusterSnapshot {
   async view(): Promise<View> {
     const view = await this.calls.wholeView(this.epoch);
     if (view.rows.length === this.parts.flatMap(({ buckets }) => buckets).length) return view;
-    throw new SnapshotGone('a namespace with its own number of replicas was created');
+    throw new SnapshotGone(
+      'a namespace with its own number of replicas was created during the backup',
+    );
   }
 
   /** Yields the records of a part in key order. Throws SnapshotGone. */
@@ -139,7 +144,8 @@ export class ClusterSnapshot {
     const { server } = this.partOf(bucket);
     const request = snapshotRequest(SnapshotStep.Read, { ...what, id: this.id, server });
     const result = await this.calls.snapshot(bucket, request);
-    if (!result.found) throw new SnapshotGone(`server ${server} has lost its part of the snapshot`);
+    if (!result.found)
+      throw new SnapshotGone(`server ${server} has lost its snapshot for the backup`);
     return result;
   }
 

@@ -98,7 +98,7 @@ export async function verify(
 function attemptOf(name: string, header: BackupHeader, start: number) {
   const view = viewOf(name, header);
   if (!hasValidNames(header, view) || header.createdMs > LAST_MS) {
-    throw badBackup(`${name} has a header that kvs does not write`);
+    throw badBackup(`${name} has an invalid backup header`);
   }
   const spaces = new Map<number, SavedSpace>();
   for (const space of liveNamespaces(view)) {
@@ -116,7 +116,7 @@ function viewOf(name: string, { view }: BackupHeader): View {
   } catch (error) {
     if (!(error instanceof WireError)) throw error;
   }
-  throw badBackup(`${name} has no valid view`);
+  throw badBackup(`${name} has no valid cluster view`);
 }
 
 function hasValidNames({ build }: BackupHeader, view: View): boolean {

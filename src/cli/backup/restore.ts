@@ -273,7 +273,10 @@ export class Restore {
     }
     // The file may have changed since its revisions were checked.
     if (history!.oldest !== this.contents.spaces.get(history!.namespace)!.oldest) {
-      throw badBackup('the parts of a history in the backup begin at different revisions');
+      throw badBackup(
+        "the backup is inconsistent: the blocks of one namespace's history begin at " +
+          'different revisions',
+      );
     }
     // False if another restore of this backup has finished the namespace.
     const isWritten = await target.restore(partOf(history!, this.idOf(history!.namespace)));

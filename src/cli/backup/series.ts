@@ -41,7 +41,12 @@ export async function newestIn(folder: BackupFolder): Promise<string> {
   if (targets.length === 1) return targets[0]!;
   if (targets.length === 0) {
     const what = `${folder.name} has no backup with a name such as kvs-CLUSTER-TIME.kvs`;
-    throw new CommandError('FILE_NOT_FOUND', what, 'name the file', Exit.Refused);
+    throw new CommandError(
+      'FILE_NOT_FOUND',
+      what,
+      'name the backup file instead of its folder',
+      Exit.Refused,
+    );
   }
   const what = `${folder.name} has backups of ${targets.length} clusters`;
   const hint = `name one; \`backup verify\` shows what it has. The newest of each: `;

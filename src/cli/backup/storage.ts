@@ -90,7 +90,7 @@ export function streamSink(name: string, stream: Writable): BackupSink {
       start((error) => {
         if (!error) return resolve();
         const what = `the backup in ${name} is not complete: ${error.message}`;
-        reject(new CommandError('OUTPUT', what, 'discard it', Exit.Refused));
+        reject(new CommandError('OUTPUT', what, 'discard the incomplete backup', Exit.Refused));
       });
     });
   return {

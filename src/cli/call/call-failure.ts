@@ -28,7 +28,8 @@ export function failureOfCall(error: CallError, address: string, mayHaveEffect: 
   if (denial !== null) return denial;
   if (!isOfProcess && mayHaveEffect) {
     const { what } = causeOf(error.reason, address);
-    const hint = 'it may have taken effect, or may do so later: read what it changes';
+    const hint =
+      'the call may have taken effect, or may do so later: read the data that it changes';
     return KvsError.ofCode(Code.OutcomeUnknown, what, hint);
   }
   if (!isOfProcess && [STATUS.UNAVAILABLE, STATUS.DEADLINE_EXCEEDED].includes(error.status)) {

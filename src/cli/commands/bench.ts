@@ -150,7 +150,9 @@ async function mixOf({ workload, mix: wanted, valueSize }: BenchOptions): Promis
     mix ??= mixes.find(({ name }) => name === wanted);
     if (mix === undefined) {
       const what =
-        wanted === undefined ? 'the file has several mixes' : `there is no mix "${wanted}"`;
+        wanted === undefined
+          ? 'the workload file has several mixes of operations'
+          : `the workload file has no mix "${wanted}"`;
       const names = mixes.map(({ name }) => name).join(', ');
       throw CommandError.usage(`${workload}: ${what}`, `name one with --mix: ${names}`);
     }
@@ -161,7 +163,7 @@ async function mixOf({ workload, mix: wanted, valueSize }: BenchOptions): Promis
 async function mixesIn(file: string, read: (text: string) => Mix[]): Promise<Mix[]> {
   const { readFile } = await import('node:fs/promises');
   if (/^\w$/.test(file)) {
-    throw CommandError.usage(`there is no workload "${file}"`, 'those of YCSB are a to f');
+    throw CommandError.usage(`there is no workload "${file}"`, 'the YCSB workloads are a to f');
   }
   const text = await readFile(file, 'utf8');
   try {

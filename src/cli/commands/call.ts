@@ -51,8 +51,8 @@ async function call(
   const [service = '', name] = path.split('/');
   if (name === undefined ? json !== undefined || isDescribed : json !== undefined && isDescribed) {
     throw CommandError.usage(
-      'a method takes a request or --describe',
-      'write SERVICE/METHOD and one of them',
+      '`call` takes either a request or --describe, and only after the name of a method',
+      'write SERVICE/METHOD, then the request or --describe',
     );
   }
   const processes = new Processes(session);
@@ -181,7 +181,7 @@ function unknownService(known: ReadonlySet<string>): CommandError {
     ? ''
     : '; for more, name a server with --server';
   const hint = `write SERVICE/METHOD; services: ${Array.from(new Set(names)).join(', ')}${servers}`;
-  return CommandError.usage('none of the contacted processes has this service', hint);
+  return CommandError.usage('none of the contacted processes has the named gRPC service', hint);
 }
 
 async function list({ output }: Session, services: readonly DescService[]): Promise<void> {

@@ -389,7 +389,7 @@ function addCondition(writes: Map<string, TextWrite>, condition: string): void {
   const match = /^(.*)=(\d+)$/s.exec(condition);
   const version = Number(match?.[2]);
   if (match === null || !Number.isSafeInteger(version)) {
-    const what = 'an --if is not KEY=VERSION';
+    const what = 'a value of --if does not have the form KEY=VERSION';
     throw CommandError.usage(what, 'versions are what get and set print; 0 means absent');
   }
   const key = match[1] ?? '';

@@ -102,7 +102,7 @@ export async function scan(
   const { output, surroundings } = session;
   const { limit, cursor = '', keysOnly = false, reverse = false, at } = options;
   if (cursor !== '' && !CURSOR.test(cursor)) {
-    throw CommandError.usage('the cursor is not one that `scan` printed', 'copy it as a whole');
+    throw CommandError.usage('the cursor is not one that `scan` printed', 'copy the whole cursor');
   }
   const range = rangeOf(session, prefix, options);
   await session.withKeys(async ({ keys, isOrdered }) => {
@@ -178,7 +178,12 @@ export async function clear(
     const { deleted } = await keys.clear(all ? { all } : range).catch((error: KvsError) => {
       if (error.outcome !== 'unknown') throw error;
       // The exit code of the cause would say that nothing changed.
-      throw new CommandError(error.code, error.message, 'run it again', Exit.Unknown);
+      throw new CommandError(
+        error.code,
+        error.message,
+        'run the command again to delete the remaining keys',
+        Exit.Unknown,
+      );
     });
     await session.output.result({ deleted }, `${plural(deleted, 'key')} deleted`);
   });

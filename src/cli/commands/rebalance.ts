@@ -108,7 +108,7 @@ async function showRebalance(session: Session): Promise<void> {
   if (viewChange === undefined) {
     throw new CommandError(
       'OLD_LEADER',
-      'the view leader does not report the state of the move',
+      'the view leader does not report the state of the rebalancing',
       '',
       Exit.Refused,
     );

@@ -64,7 +64,12 @@ async function readLines(session: Session): Promise<Lines> {
     if (line.trim() === '') parts.push([]);
     else parts.at(-1)!.push(line);
   }
-  if (parts.length > 3) throw CommandError.usage('the transaction has more than 3 parts', HINT);
+  if (parts.length > 3)
+    throw CommandError.usage(
+      'the transaction has more than 3 sections: conditions, steps for success and ' +
+        'steps for failure',
+      HINT,
+    );
   if (parts.flat().length === 0) throw CommandError.usage('the transaction is empty', HINT);
   const [conditions = [], success = [], failure = []] = parts;
   return { if: conditions, do: success, else: failure };

@@ -36,7 +36,8 @@ export function addChangeCommand(view: Command, session: Session): void {
 async function change(session: Session, options: ChangeOptions): Promise<void> {
   const names = options.servers.split(',').map((name) => name.trim());
   const named = names.filter((name) => name !== '');
-  if (named.length === 0) throw CommandError.usage('no server is named', 'name them by --servers');
+  if (named.length === 0)
+    throw CommandError.usage('no server is named', 'list the servers in --servers');
   const status = await session.surroundings.status(session.target);
   const known = status.members.filter(({ member }) => stageOf(member) !== 'removed');
   const all = idsIn({ ...status, members: known }, named);

@@ -93,7 +93,7 @@ export async function createNode(
   if (first === undefined)
     throw CommandError.usage(
       'a HOST is missing',
-      'name at least one, or to renew a certificate its directory with --certs-dir',
+      'name at least one HOST; to renew a certificate, name its directory with --certs-dir',
     );
   return issue('node', dir, options, async (ca, expires) => {
     const { makeNode } = await import('./certificate.js');
@@ -132,7 +132,9 @@ export async function createCluster(
   const named = machines.map((hosts) => hosts.map(hostName) as [HostName, ...HostName[]]);
   const folders = ['ca', ETCD_CA, ROOT, MONITOR, ...named.map(([{ value }]) => value)];
   if (new Set(folders.map((name) => name.toLowerCase())).size < folders.length) {
-    const hint = `begin each with a name of its own, other than ${folders.slice(0, 4).join(', ')}`;
+    const hint =
+      'begin each MACHINE with a name of its own, other than ' +
+      `${folders.slice(0, 4).join(', ')}`;
     throw CommandError.usage('a MACHINE has the name of another directory', hint);
   }
   const created = await createMissingCas(dir);

@@ -68,7 +68,7 @@ export async function openRows(
   if (format === 'export') {
     if (options.key !== undefined) {
       throw CommandError.usage(
-        'an export has its own keys',
+        '--key does not apply to an export of kvs, which has its own keys',
         'leave out --key, or add --format ndjson',
       );
     }
@@ -227,7 +227,7 @@ class Columns {
     const rows = sample.slice(this.hasHeader ? 1 : 0);
     const given = columns ?? sample[0]?.map((name) => name.trim());
     if (given === undefined) {
-      throw badFile('the file has no header', 'its first line names the columns');
+      throw badFile('the file has no header', 'the first line of a CSV file must name the columns');
     }
     const hasKeyName = isId(given[0]!) || given.some((name) => name === key && /^\p{L}/u.test(key));
     const isStated = (columns ?? header) !== undefined || hasKeyName;

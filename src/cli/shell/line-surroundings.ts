@@ -87,7 +87,12 @@ export class LineSurroundings {
 /** Standard input of commands: the shell reads its lines from the real one. */
 function refuse(this: Readable): void {
   const hint = 'write the value in the line, or use the command outside of the shell';
-  this.destroy(CommandError.usage('standard input holds the commands of the shell', hint));
+  this.destroy(
+    CommandError.usage(
+      'a value cannot be read from standard input, because the shell reads its commands there',
+      hint,
+    ),
+  );
 }
 
 /** Passes output on until the command of the line has finished or was interrupted. */

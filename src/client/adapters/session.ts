@@ -116,8 +116,8 @@ export function sessionStore(
 
 /**
  * Gives the cookie the expiry of its key, which `touch` has moved. Otherwise a request that calls
- * `save` would write the former expiry, and so end a session that is in use. Returns null if the
- * session has ended, although its key has not yet.
+ * `save` would write the former expiry, and so expire a session that is in use. Returns null if the
+ * session has expired, although its key has not yet.
  */
 function current(session: StoredSession, leftMs: number): StoredSession | null {
   const { cookie } = session;
@@ -140,7 +140,7 @@ class WithoutBase {
   }
 }
 
-/** Without a callback a failure is a warning, because a rejection would end the process. */
+/** Without a callback a failure is a warning, because a rejection would crash the process. */
 function answer<T>(reply: SessionCallback<T> | undefined, work: () => Promise<T>): void {
   const fail = reply ?? ((error: Error) => process.emitWarning(error));
   work().then((result) => reply?.(null, result), fail);

@@ -7,7 +7,7 @@ import type { Watch } from '../index.js';
 export interface UnstorageDriverOptions {
   /** Prefix of the keys. Default: `unstorage/`. */
   readonly prefix?: string | undefined;
-  /** Receives the error of a listener, or the one that ends a watch. Default: a process warning. */
+  /** Receives the error of a listener, or of a failed watch. Default: a process warning. */
   readonly onError?: ((error: Error) => void) | undefined;
 }
 
@@ -22,9 +22,9 @@ export interface UnstorageDriver {
   getMeta(key: string): Promise<{ ttl?: number } | null>;
   getKeys(base?: string): Promise<string[]>;
   clear(base?: string): Promise<void>;
-  /** Reports the changes of all processes, and expiry. Resolves to the function that ends it. */
+  /** Reports the changes of all processes, and expiry. Resolves to the function that stops it. */
   watch(listener: (event: 'update' | 'remove', key: string) => void): Promise<() => Promise<void>>;
-  /** Ends the watches. The client stays open. */
+  /** Closes the watches. The client stays open. */
   dispose(): Promise<void>;
 }
 

@@ -262,23 +262,23 @@ export class Lease implements PublicLease {
     return this.#time.ttlMs;
   }
 
-  /** False when the lease may have ended, also if the event loop was blocked. */
+  /** False when the lease may have expired or was revoked, also if the event loop was blocked. */
   get held(): boolean {
     return this.#time.isHeld(momentNow());
   }
 
-  /** Aborted when the lease may have ended, and when it is revoked. */
+  /** Aborted when the lease may have expired, and when it is revoked. */
   get signal(): AbortSignal {
     return this.#time.signal;
   }
 
-  /** Stops the renewals. The lease ends after its time to live, unless a process resumes it. */
+  /** Stops the renewals. The lease expires after its time to live, unless it is resumed. */
   abandon(): void {
     this.#time.end();
     this.#stopRenewals();
   }
 
-  /** Ends the lease now. Its keys are deleted when this resolves. */
+  /** Revokes the lease now. Its keys are deleted when this resolves. */
   async revoke(options: CallOptions = NONE): Promise<void> {
     checkCount(arguments.length, 1);
     check('options', options, CALL_OPTIONS);
@@ -290,7 +290,7 @@ export class Lease implements PublicLease {
     }
   }
 
-  /** Revokes the lease. If no server answers, it ends by itself after its time to live. */
+  /** Revokes the lease. If no server answers, it expires by itself after its time to live. */
   async [Symbol.asyncDispose](): Promise<void> {
     try {
       await this.revoke();

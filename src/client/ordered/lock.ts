@@ -201,7 +201,9 @@ export class Lock implements PublicLock, Fence {
     } catch (error) {
       if (leave !== null) await briefly(leave());
       wait.assertWanted();
-      throw wait.isLate ? notInTime('the lock did not become free in time', 'wait longer') : error;
+      throw wait.isLate
+        ? notInTime('the lock did not become free in time', 'allow a longer wait for the lock')
+        : error;
     } finally {
       wait.end();
     }

@@ -80,7 +80,8 @@ export class BucketReads {
       untilMs ??= clock.now() + timeoutMs;
       if (clock.now() + REGROUP_MS >= untilMs) {
         const why =
-          'the count did not finish in time, because the servers are regrouping their buckets';
+          'the count did not finish in time, because the servers are splitting or merging their ' +
+          'replicated logs';
         throw KvsError.ofCode(Code.Unavailable, why, 'try again');
       }
       await sleep(REGROUP_MS);

@@ -79,7 +79,9 @@ export async function readAndWrite<T>(
     }
     timeout.progressMs = clock.now();
     if (await backOff(count, timeout.latestMs, signal)) continue;
-    const why = `other writes came between the read and the write in all ${count} attempts`;
+    const why =
+      "other writes changed the data between this call's read and its write, in all " +
+      `${count} attempts`;
     throw KvsError.ofCode(Code.Conflict, why, 'try again, or choose a longer timeoutMs');
   }
 }

@@ -43,8 +43,8 @@ export class SessionStore extends HashedStore {
     read: (result: Result) => T,
   ): Promise<T> {
     if (isOfBucket(kind)) {
-      const hint = 'use the handle of the namespace for ranges';
-      throw KvsError.ofCode(Code.Invalid, 'a session reads and writes single keys', hint);
+      const hint = 'use the namespace without a session for ranges of keys';
+      throw KvsError.ofCode(Code.Invalid, 'a session reads and writes only single keys', hint);
     }
     return super.ask(kind, key, value, { ...parts, context: this.context }, (result) => {
       if (result.context !== null) this.take(result.context);

@@ -68,7 +68,7 @@ export async function followChanges(
   const reader = body!.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = ''; ;) {
     const { done, value } = await reader.read();
-    if (done) throw new Error('the stream has ended');
+    if (done) throw new Error('the view leader has closed the stream of changes');
     const texts = (rest + value).split('\n');
     rest = texts.pop()!;
     const lines = texts.filter(Boolean).map((text) => JSON.parse(text) as ChangeLine);

@@ -210,7 +210,13 @@ export class CausalServer {
       knownByOthers: (bucket) => this.gossip.knownByOthers(bucket),
       isConfirmed: (bucket) => this.confirmation.isConfirmed(bucket),
       onLost: (bucket, key) => {
-        this.repair.onDamage(new DamagedBucket(causalStore(bucket), 'a record is still lost', key));
+        this.repair.onDamage(
+          new DamagedBucket(
+            causalStore(bucket),
+            'a damaged record has not been repaired from another replica yet',
+            key,
+          ),
+        );
       },
     });
     for (const bucket of this.buckets.values()) {

@@ -66,7 +66,7 @@ export class CausalClock {
     const hours = Math.floor((clock - this.time) / HOUR);
     return (
       `the clock of the session is ${hours} hours ahead of this server, which accepts at most ` +
-      `${AHEAD_HOURS}: begin a new session`
+      `${AHEAD_HOURS} hours: begin a new session`
     );
   }
 

@@ -113,7 +113,7 @@ export class CausalOperations {
           operation,
           bucket,
           Unavailable,
-          'this server waits for a newer view',
+          'this server waits for a newer cluster view',
         );
     } else if (isForCausal(operation, host.view)) this.submit(request, operation, bucket, row);
     else return false;
@@ -132,7 +132,8 @@ export class CausalOperations {
     const isUnknown = (one: Ordinal): boolean =>
       !members.has(one) && one !== ABSORBED && !isForgotten(host.view, one);
     if (Array.from(context.seen.keys()).some(isUnknown)) {
-      const why = "the context of the session names a server that is not in this server's view";
+      const why =
+        "the session token names a server that is not in this server's view of the cluster";
       if (context.epoch <= epoch) host.requests.refuse(request, bucket, Code.Invalid, why);
       else host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
@@ -156,7 +157,9 @@ export class CausalOperations {
     if (excess !== null && this.buckets.proofs.verified(context) === null) {
       host.requests.refuse(request, bucket, Code.Invalid, excess);
     } else if (this.isDeleteWithoutSpace(operation, bucket)) {
-      const why = `${host.diskSpace.objectionTo([host.self])}, and it has no record of that key`;
+      const why =
+        `${host.diskSpace.objectionTo([host.self])}, and the key to delete is not ` +
+        'stored there';
       if (this.mayPass(operation, row)) this.pass(request, operation, bucket, row);
       else host.requests.refuse(request, bucket, Code.DiskFull, why);
     } else if (isWrite(operation)) {
@@ -199,7 +202,7 @@ export class CausalOperations {
     this.turn += 1;
     const to = up[this.turn % Math.max(1, up.length)];
     if (to === undefined || operation.hops >= LIMITS.hops) {
-      const why = `server ${row.replicas[0] ?? 0} holds the key`;
+      const why = `this server does not hold the key; server ${row.replicas[0] ?? 0} holds the key`;
       host.requests.refuse(request, id, Code.NotPrimary, why);
       return;
     }

@@ -338,7 +338,7 @@ export class CausalReads {
 
   private describe({ server, have, want }: Missing): string {
     const { self, view } = this.host;
-    const head = `server ${self} lacks what the session has seen`;
+    const head = `server ${self} lacks writes that the session has seen`;
     if (server === ABSORBED) return `${head}: the writes of servers that were removed`;
     const what = `${head}: writes ${have + 1} to ${want} of server ${server}`;
     if (!isGivenUp(view, server)) return what;

@@ -18,9 +18,10 @@ export function objectionTo({ kind, condition, after, ttlMs }: Operation): strin
     );
   }
   if (kind === OperationKind.Get && after !== null) {
-    return 'a causal get names the writes that it must see in its context, not in `after`';
+    return 'a get in a causal namespace does not take the field `after`; use the field `context`';
   }
-  if (ttlMs === NO_TTL) return 'a causal value cannot omit the time to live of its namespace';
+  if (ttlMs === NO_TTL)
+    return "a value in a causal namespace cannot opt out of the namespace's time to live";
   if (condition === ConditionKind.None || condition === ConditionKind.IfMissing) return null;
   return (
     'a causal namespace does not support conditions, because another replica may write at ' +

@@ -124,12 +124,13 @@ export class CausalWrites {
     }
     const { clock, isFirm } = stamp;
     if (clock <= context.clock) {
-      const why = 'the clock of the write is not later than what its session has seen';
+      const why =
+        'the timestamp of the write is not later than the writes that its session has seen';
       this.host.requests.refuse(request, bucket.id, Code.Invalid, why);
       return;
     }
     if (!this.clock.takes(clock)) {
-      const why = 'the clock of the write is too far ahead of this server';
+      const why = "the timestamp of the write is too far ahead of this server's clock";
       this.refuse(request, bucket, latest?.clock ?? bucket.horizon, why);
     } else if (latest === null || isLost(latest)) {
       // The clock of a lost record is unknown, but not later than any that was seen here.
@@ -148,7 +149,7 @@ export class CausalWrites {
     } else if (isFirm || this.isOpen(latest) || isSameWrite({ clock, origin }, latest)) {
       this.answerWith(latest, request, bucket, context, clock);
     } else {
-      const why = 'an earlier write to the key has a later clock';
+      const why = 'an earlier write to the key has a later timestamp';
       this.refuse(request, bucket, latest.clock, why);
     }
   }

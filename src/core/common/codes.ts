@@ -101,7 +101,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     5,
     true,
     true,
-    'refresh the view and send to the primary',
+    "refresh the cluster view, and send the request to the key's primary server",
   ),
   [Code.StaleEpoch]: row(
     'STALE_EPOCH',
@@ -109,7 +109,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     5,
     false,
     true,
-    'unless an earlier attempt may have taken effect, send it as a new write',
+    'unless an earlier attempt may have taken effect, send the request as a new write',
   ),
   [Code.Unavailable]: row(
     'UNAVAILABLE',
@@ -176,7 +176,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     5,
     false,
     true,
-    'delete records, or free up space there; reads and deletes continue',
+    'delete records, or free up space on the full disk; reads and deletes continue',
   ),
   [Code.QuotaExceeded]: row(
     'QUOTA_EXCEEDED',
@@ -297,6 +297,6 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     5,
     true,
     true,
-    'try again with a clock later than the version of the answer',
+    'try again with a timestamp later than the version in the answer',
   ),
 };

@@ -34,7 +34,7 @@ export function sumOf(
   if (before === null || !Number.isSafeInteger(sum)) {
     const why =
       before === null
-        ? 'the value is not a whole number'
+        ? 'the value of the key is not a whole number'
         : 'the sum is outside the range of safe integers';
     return { code: Code.CannotAdd, detail: `${why}; accepted: ${DECIMAL_RANGE}` };
   }

@@ -21,7 +21,7 @@ export type MoveStep =
 export function nextMoveStep(from: Place, to: Place, random: number): MoveStep {
   const { view, movedTo, moves } = from.record;
   const there = to.record.view?.clusterId;
-  if (view === null) return refused(`${from.name} holds no view`, 'check --move-from');
+  if (view === null) return refused(`${from.name} holds no cluster view`, 'check --move-from');
   if (there !== undefined && there !== view.clusterId) {
     return refused(`${to.name} holds another cluster, ${there}`, 'name an empty --view-store');
   }
@@ -29,7 +29,9 @@ export function nextMoveStep(from: Place, to: Place, random: number): MoveStep {
   const isThere = there !== undefined && to.record.movedTo === '';
   if (movedTo === '') {
     if (isThere) {
-      const hint = 'if the former is an old copy, omit --move-from; else name an empty store';
+      const hint =
+        'if the store in --move-from is an old copy, omit --move-from; else name an empty ' +
+        '--view-store';
       return refused(`both ${from.name} and ${to.name} hold this cluster`, hint);
     }
     if (mark <= moves) {
@@ -45,8 +47,14 @@ export function nextMoveStep(from: Place, to: Place, random: number): MoveStep {
     return refused(`the cluster has moved from ${last.name} to ${last.record.movedTo}`, hint);
   }
   if (mark + 1 !== moves) {
-    const why = `the cluster has moved to another ${to.name}, or this one has lost it`;
-    return refused(why, 'use the store that has it; if it is lost, use an empty one and --recover');
+    const why =
+      `the cluster view was moved to ${to.name}, but is not there: that name now leads to ` +
+      'another store, or the store has lost its data';
+    return refused(
+      why,
+      'give --view-store the store that holds the view; if the view is lost, name an empty ' +
+        'store and add --recover',
+    );
   }
   return { kind: 'copy', record: { ...from.record, stamp: 'copy', movedTo: '' } };
 }

@@ -104,7 +104,12 @@ export class ChangeHistory {
         const why = 'the log entries are not committed on this server yet';
         host.requests.refuse(request, NO_LOG, Code.Unavailable, why);
       } else
-        host.requests.refuse(request, NO_LOG, Code.Compacted, 'this server does not hold the log');
+        host.requests.refuse(
+          request,
+          NO_LOG,
+          Code.Compacted,
+          'this server does not hold the replicated log with the requested changes',
+        );
     });
   }
 
@@ -115,10 +120,10 @@ export class ChangeHistory {
     if (server === undefined) {
       const awaited = silent.find((one) => isUp(host.view, one)) ?? this.awaitedServer();
       if (awaited === undefined) {
-        const why = 'no server that is up has the changes after this position any more';
+        const why = 'no running server still has the changes after the position of the watch';
         host.requests.refuse(request, NO_LOG, Code.Compacted, why);
       } else {
-        const why = `server ${awaited}, which may have the changes, did not answer`;
+        const why = `server ${awaited}, which may have the changes for the watch, did not answer`;
         host.requests.refuse(request, NO_LOG, Code.Unavailable, why);
       }
       return;

@@ -65,11 +65,11 @@ export class LogFeed {
     const place = epoch < founded ? null : placeAfter(state, bucket, after);
     if (place === null || place.after > state.commitPoint) {
       if (epoch > host.view.epoch) {
-        const why = 'the position is from a newer view, in which the bucket may have another log';
+        const why = 'the position of the watch is from a newer cluster view than this server has';
         host.requests.refuse(request, state.id, Code.Unavailable, why);
         return;
       }
-      const why = `bucket ${bucket} no longer has the changes after this position`;
+      const why = `bucket ${bucket} no longer has the changes after the position of the watch`;
       host.requests.refuse(request, state.id, Code.Compacted, why);
       return;
     }

@@ -136,7 +136,8 @@ export class SnapshotReads {
   tick(): void {
     for (const reading of this.readings) {
       if (this.host.now < reading.deadlineMs) continue;
-      const why = 'a server that holds some of the keys did not answer, or they changed too often';
+      const why =
+        'a server that holds some of the keys did not answer, or the keys changed too often';
       this.remove(reading);
       this.host.requests.refuse(reading.request, NO_LOG, Code.Unavailable, why);
     }

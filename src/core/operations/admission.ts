@@ -302,7 +302,7 @@ export class Admission implements Gates {
 
   /** A write waits while one of its keys `isPaused`. */
   private pause(operation: Operation, key = operation.key): Verdict {
-    const why = 'writes to the key are paused for other requests';
+    const why = 'writes to the key are paused by a read of several keys, or by back-pressure';
     if (operation.writes === null) return this.isPaused(key) ? wait(why, key) : PROCEED;
     for (const one of changesOf(operation)) if (this.isPaused(one.key)) return wait(why, one.key);
     return PROCEED;

@@ -22,9 +22,10 @@ import { Gate } from '../common/operation-kinds.js';
 /** After a pause, a log commits for this multiple of its length before it pauses again. */
 const REST = 3;
 const MOVED_ON =
-  'a log has committed writes while the snapshot was taken, because the servers needed too ' +
-  'long to agree on its instant';
-const RESTING = 'a log has just paused its commits for another snapshot';
+  'a replicated log has committed writes while the snapshot was taken, because the servers ' +
+  'needed too long to agree on the time of the snapshot';
+const RESTING =
+  'a replicated log has just paused its commits for another snapshot, and cannot pause again yet';
 
 interface Pause {
   readonly id: string;
@@ -127,7 +128,12 @@ export class LogSnapshots {
     for (const { transaction } of intents.values()) {
       // The snapshot would lack the log that decides this transaction.
       if ((transaction?.coordinatorBucket ?? 0) < host.view.rows.length) continue;
-      host.requests.refuse(request, log, Code.Unavailable, 'this server waits for a newer view');
+      host.requests.refuse(
+        request,
+        log,
+        Code.Unavailable,
+        'this server waits for a newer cluster view',
+      );
       return;
     }
     if (this.mayPause(log)) {

@@ -31,7 +31,7 @@ import { OrderedAccess } from './ordered-access.js';
 import { UncommittedRequests } from './uncommitted-requests.js';
 import { WaitingForCommit } from './waiting-for-commit.js';
 
-const TOO_FEW = 'the write is logged, but on fewer replicas than it needs';
+const TOO_FEW = 'the write has reached fewer replicas than it needs to be committed';
 
 /** A primary together with the `Serving` that handles the operations on its log. */
 export type ServedPrimary = Primary<Serving>;

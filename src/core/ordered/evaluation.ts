@@ -136,7 +136,11 @@ export class Evaluation {
       this.writers.length > 0;
     if (hasShort || isLarge) this.placeRests();
     this.unreadable = unreadable;
-    if (unreadable > 0) this.refuse(Code.Compacted, `revision ${unreadable} cannot be read`);
+    if (unreadable > 0)
+      this.refuse(
+        Code.Compacted,
+        `revision ${unreadable} cannot be read, because it is not in the history any more`,
+      );
     return this;
   }
 

@@ -130,7 +130,10 @@ export class FormerVersions {
   /** Throws DamagedBucket if the history must have a committed transaction that was not found. */
   onMissing(space: Space, revision: Revision): void {
     if (!this.isServed(space) || revision <= this.rows.stateOf(space, true).trimmed) return;
-    throw new DamagedBucket(space.bucket, `the history has lost transaction ${revision}`);
+    throw new DamagedBucket(
+      space.bucket,
+      `the history of the namespace has lost the transaction of revision ${revision}`,
+    );
   }
 
   /** Keeps the transactions between searches, because decoding one may take longer than a tick. */

@@ -207,7 +207,12 @@ export class LaggingWatchers {
       const lost = versions.find(({ value }) => value === APART);
       if (lost === undefined) continue;
       const key = space.prefix + valueRow(lost.key, revision);
-      if (at === 0) throw new DamagedBucket(space.bucket, 'a watched value is lost', key);
+      if (at === 0)
+        throw new DamagedBucket(
+          space.bucket,
+          'a value that a watch must deliver is missing from the history',
+          key,
+        );
       this.onFound(watcher, changes.slice(0, at), revision - 1);
       return;
     }

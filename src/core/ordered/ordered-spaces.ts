@@ -232,7 +232,7 @@ export class OrderedSpaces implements SpaceWriter {
           request,
           this.log.id,
           Code.Invalid,
-          'this kind of watch does not work in an ordered namespace',
+          'a watch of hashed keys does not work in an ordered namespace',
         );
         break;
     }

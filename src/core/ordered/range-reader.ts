@@ -143,7 +143,11 @@ export class RangeReader {
       const found = completion.records.map((record) => {
         const name = record.key.slice(prefix.length);
         if (!isDamageMark(record)) return { name, bytes: this.bareOf(record) };
-        const damage = new DamagedBucket(bucket, 'every copy of a row is damaged', record.key);
+        const damage = new DamagedBucket(
+          bucket,
+          'a stored record of an ordered namespace is damaged on every replica',
+          record.key,
+        );
         return { name, bytes: NO_BYTES, damage };
       });
       done(found, completion.more);

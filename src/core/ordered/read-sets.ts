@@ -9,7 +9,7 @@ export const RESERVED_MS = 5000;
 const MOST_SETS = 32;
 
 /** Reason for users why a write waits. */
-export const RESERVED = 'another transaction reads the keys';
+export const RESERVED = 'the write waits for another transaction that reads its keys';
 
 /** The keys that a transaction may read or write. */
 interface ReadSet {

@@ -39,7 +39,8 @@ export const BEING_RESTORED =
   'run it again with --existing keep, and if `import-etcd` was, run that again';
 
 const OTHER_BACKUP =
-  'the namespace has a part of another backup: finish that restore, or delete the namespace';
+  'the namespace holds an unfinished restore of another backup: finish that restore, or delete ' +
+  'the namespace';
 
 const AHEAD =
   "the revision is ahead of the server's clock, and would raise the versions of other " +
@@ -98,7 +99,9 @@ export class Restores {
       return;
     }
     if (isTooLarge(part)) {
-      const why = `a part of a backup has at most ${LIMITS.orderedKeys} keys, and fewer large ones`;
+      const why =
+        `one request of a restore can carry at most ${LIMITS.orderedKeys} keys, and fewer if ` +
+        'they are large';
       host.requests.refuse(request, log.id, Code.TooLarge, why);
       return;
     }
@@ -114,7 +117,9 @@ export class Restores {
     const isOurs = spaces.rows.has(space, backupRow(part.backup));
     const { compacted } = spaces.rows.stateOf(space, false);
     if (isOurs && compacted !== part.oldest) {
-      const why = `the namespace has a part of revision ${compacted}, not of ${part.oldest}`;
+      const why =
+        `the namespace holds an unfinished restore from revision ${compacted}, not from ` +
+        `${part.oldest}`;
       host.requests.refuse(request, log.id, Code.Compacted, why, compacted);
       return;
     }
@@ -184,7 +189,11 @@ export class Restores {
         this.spaces.logRows(null, space, keptRowsOf(change, state), answerAt(state.revision));
       }
       if (revision < next) continue;
-      if (revision > next) return `transaction ${next} of the backup must come before ${revision}`;
+      if (revision > next)
+        return (
+          `the restore is out of order: revision ${next} of the backup must come ` +
+          `before ${revision}`
+        );
       if (state.rangeTombstone !== null && ranges !== undefined) return SWEEPING;
       if (ranges === undefined) this.spaces.write(null, space, versions);
       else this.spaces.writeWithRanges(null, space, versions, { ranges, counts: new Map() });

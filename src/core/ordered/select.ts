@@ -156,8 +156,8 @@ export function overlay(
 
 /** Reason for users why `select` has no result. */
 export const NO_CURSOR =
-  'the key that a sorted read continues after does not exist at that revision; ' +
-  'name the revision and the last key of the previous page';
+  'the last key of the previous page does not exist at this revision, so the sorted read cannot ' +
+  'continue; name the revision and the last key of the previous page';
 
 /** Reads one page of a range. Returns null if it cannot continue `after` that key. */
 export function* select(

@@ -63,7 +63,7 @@ import {
 /**
  * Aborts a trial read at a cold row. One object, because a stack trace costs more than the read.
  */
-const COLD = new Error('the row is not in memory');
+const COLD = new Error('internal signal, not a failure: a record must be read from the disk first');
 
 type RowSource = Pick<StateStore, 'get' | 'peek'>;
 

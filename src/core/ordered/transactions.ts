@@ -181,7 +181,9 @@ export class OrderedTransactions {
       } else if (outcome.type === 'read' && outcome.value.refusal === null) {
         this.spaces.answer(request, space, answerAt(revision, this.answerOf(space, outcome.value)));
       } else {
-        const why = 'the transaction took effect, but what it read is not in the history any more';
+        const why =
+          'the transaction took effect, but the values that it read are not in the ' +
+          'history any more';
         host.requests.refuse(request, log.id, Code.AlreadyResolved, why);
       }
     });

@@ -30,14 +30,14 @@ export const DEDUP_LIMITS = {
 
 /** Detail of the refusal of a request whose result was dropped. */
 export const RESOLVED =
-  'the result of this request is not kept any more: its client has resolved it, or numbered ' +
-  `${DEDUP_LIMITS.unresolved} later writes, or the server keeps too many results; ` +
-  'an earlier attempt may have taken effect';
+  'the result of this request is not kept any more: its client has acknowledged the result, or ' +
+  `sent ${DEDUP_LIMITS.unresolved} later writes, or the server keeps too many results; an ` +
+  'earlier attempt may have taken effect';
 
 /** Detail of the refusal of a request that is not a retry of the one that had its number. */
 export const REUSED =
-  'another request has the same client id and number; no key was changed; give each process its ' +
-  'own client id, and each write its own number';
+  'another request has the same client id and request number; no key was changed; give each ' +
+  'process its own client id, and each write its own number';
 
 /** Detail of the refusal of a write that was numbered before an accepted loss. */
 export const BEFORE_LOSS =

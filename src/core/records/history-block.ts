@@ -197,7 +197,8 @@ export function applyTransaction(
   store: RecordWriter,
 ): void {
   const { key, value } = write;
-  if (!isWhole(write)) throw new DamagedBucket(bucket, 'a logged transaction is malformed', key);
+  if (!isWhole(write))
+    throw new DamagedBucket(bucket, 'a transaction in the replicated log is malformed', key);
   const block = visitRows(write, (row, bytes) => {
     if (bytes === null) store.remove(bucket, row);
     else store.put(bucket, { key: row, value: bytes, version });

@@ -371,7 +371,13 @@ export class Backfill {
       gone.delete(key);
       if (this.hasOwn(pass, mark)) continue;
       store.put(bucket, damageMark(key, fingerprintIn(mark)));
-      damage.push(new DamagedBucket(bucket, 'a record was damaged on its donor', key));
+      damage.push(
+        new DamagedBucket(
+          bucket,
+          'a record was damaged on the server from which it was copied',
+          key,
+        ),
+      );
     }
     pass.reached = { end, damage };
     for (const key of gone) store.remove(first.bucketInPool(key), key);

@@ -88,7 +88,8 @@ export class Donor {
       if (sizeOf(records) > request.bytes) return { records, damage, more: true };
       const isUsable = !isOld || hasWritten(store, bucket, key, request.fingerprints[at] ?? 0);
       try {
-        if (!isUsable) throw new DamagedBucket(bucket, 'the copy is outdated', key);
+        if (!isUsable)
+          throw new DamagedBucket(bucket, "this server's copy of the record is outdated", key);
         const record = store.get(bucket, key);
         if (record !== undefined) records.push(record);
       } catch (error) {

@@ -279,7 +279,10 @@ export class LogReplay {
     const next = this.view === null ? null : applyDelta(this.view, delta);
     if (next === null) {
       const have = this.view?.epoch ?? 0;
-      throw new Error(`the log goes from view ${have} to ${delta.toEpoch}: a view is missing`);
+      throw new Error(
+        `the write-ahead log skips from epoch ${have} to ${delta.toEpoch}: a cluster ` +
+          'view is missing',
+      );
     }
     this.replayView(next);
   }

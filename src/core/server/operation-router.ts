@@ -51,7 +51,7 @@ export class OperationRouter {
     const bucket = isOfBucket(kind) ? operation.bucket : bucketOf(operation.key, host.view);
     const row = host.view.rows[bucket];
     if (row === undefined) {
-      const why = 'there is no such bucket yet';
+      const why = "the bucket of the request is not in this server's cluster view yet";
       host.parking.add(request, operation, NO_LOG, Code.Unavailable, why);
       return;
     }
@@ -71,7 +71,7 @@ export class OperationRouter {
     if (kind === OperationKind.GetR && multiReads.start(request, operation)) return;
     const { log } = row;
     if (operation.bucketEpoch > row.epoch && this.mayComeSoon()) {
-      const why = 'this server waits for a newer view';
+      const why = 'this server waits for a newer cluster view';
       host.parking.add(request, operation, log, Code.Unavailable, why);
       return;
     }
@@ -122,7 +122,12 @@ export class OperationRouter {
           : `server ${to ?? '?'}, which holds the key, is down`;
       host.parking.add(request, operation, log, Code.Unavailable, why);
     } else if (operation.hops >= LIMITS.hops) {
-      host.requests.refuse(request, log, Code.NotPrimary, `server ${to} holds the key`);
+      host.requests.refuse(
+        request,
+        log,
+        Code.NotPrimary,
+        `the request was forwarded too often; server ${to} holds the key`,
+      );
     } else host.requests.forward(to, request, operation, row);
   }
 }

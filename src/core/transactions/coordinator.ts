@@ -36,7 +36,8 @@ const SILENCE_MS = 5000;
 /** Most groups in one Forget entry, and how long the entry is delayed to collect more, ms. */
 const FORGET = { most: 64, afterMs: 100 } as const;
 const WAITED =
-  'the transaction timed out in the queue of a key or log; no key was changed; raise the timeout';
+  'the transaction timed out while it waited for other transactions; no key was changed; ' +
+  'raise the timeout';
 /** Placeholder in a decision for a transaction that has left the group, and so gets no result. */
 const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 
@@ -371,7 +372,9 @@ export class Coordinator {
     if (!this.primary.writable && !this.primary.isEnding) return TOO_FEW;
     const isWaiting = group?.isWaiting ?? true;
     if (now >= Math.min(deadlineMs, (group?.heardMs ?? now) + SILENCE_MS)) {
-      const detail = isWaiting ? WAITED : 'a participant did not vote in time';
+      const detail = isWaiting
+        ? WAITED
+        : 'a server that takes part in the transaction did not vote in time';
       return { code: Code.Unavailable, detail };
     }
     if (!isWaiting) return null;

@@ -384,7 +384,10 @@ export class Participant {
   ): Objection {
     const { primary, serving, host } = this;
     const verdict = primary.state.dedup.lookup(client, clientSequence);
-    if (verdict === 'resolved') return conflict('the client has already resolved this request');
+    if (verdict === 'resolved')
+      return conflict(
+        'the client has already acknowledged the result of this request, so it cannot be repeated',
+      );
     if (verdict !== 'new') return conflict(REUSED);
     if (primary.isEnding && !isOurs)
       return conflict('keys of the transaction are moving to another replicated log');

@@ -159,7 +159,7 @@ export function userOf(members: readonly GroupMember[]): string {
  */
 export function stillQueued(host: Environment, bucket: BucketId): Result {
   const result = Result.from(host, bucket, Code.Unavailable);
-  result.detail = 'the transaction waits in the queue of a key';
+  result.detail = 'the transaction waits for other transactions on one of its keys';
   result.more = true;
   return result;
 }

@@ -137,7 +137,7 @@ export class OperatorCommands {
     const leaving = placed.filter(({ ordinal, drained }) => !chosen.has(ordinal) && !drained);
     if (leaving.length > 0) {
       if (!wanted.some(({ ordinal }) => draft.isUp(ordinal))) {
-        return cannot('NO_SERVERS', 'none of these servers is up');
+        return cannot('NO_SERVERS', 'none of the servers that are to hold the data is up');
       }
       const left = placed.filter(({ ordinal }) => chosen.has(ordinal));
       const which = 'with these servers';

@@ -179,7 +179,10 @@ export class ServerRemoval {
       .members()
       .filter((other) => other !== member && leader.isLive(other.ordinal));
     if (live.length === 0) {
-      return cannot('NO_SERVERS', 'no server is up that could take its place; start one first');
+      return cannot(
+        'NO_SERVERS',
+        'no server is up that could take the place of the removed server; start one first',
+      );
     }
     const held = draft.rows().filter(({ replicas }) => replicas.includes(ordinal));
     const stranded = bucketsIn(held.filter((row) => this.isStranded(ordinal, row.replicas)));

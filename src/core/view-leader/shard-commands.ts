@@ -126,7 +126,8 @@ export class ShardCommands {
     if (refusal !== null) return refusal;
     const { draft } = this;
     const { shardCount } = draft.parameters;
-    if (shardCount === 1) return cannot('LAST_SHARD', 'it is the only shard: it has all the data');
+    if (shardCount === 1)
+      return cannot('LAST_SHARD', 'the only shard cannot be removed: it has all the data');
     const changed = draft.members().flatMap((member) => {
       if (member.shard === shard) return { ...member, shard: 0, pinned: false, drained: true };
       // The last shard takes the number that is free, so that the others keep theirs.
@@ -275,5 +276,9 @@ function splitOf(
   const ordered = servers.toSorted((a, b): Ordinal => a.ordinal - b.ordinal);
   if (spread !== 'seeded') return evenSplit(ordered, shardCount);
   const split = seededSplit(ordered, shardCount);
-  return split ?? `no seed gives each of ${shardCount} shards enough servers; spread them evenly`;
+  return (
+    split ??
+    `the seeded assignment cannot give each of ${shardCount} shards enough servers; ` +
+      'spread them evenly'
+  );
 }

@@ -497,7 +497,7 @@ export class ViewLeader {
   private onHeartbeat(from: Ordinal, beat: Heartbeat, now: number, outbox: LeaderOutbox): void {
     const member = this.draft.member(from);
     if (member?.incarnation !== beat.incarnation || stageOf(member) === 'removed') {
-      const message = 'this process of the server is not registered with this view leader';
+      const message = 'this server process is not registered with this view leader';
       outbox.send(from, { type: 'refusal', code: 'REGISTER_AGAIN', message });
       return;
     }

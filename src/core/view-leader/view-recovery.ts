@@ -46,11 +46,12 @@ export class ViewRecovery {
   /** Takes a server's copy into account. Returns why that is impossible, or ''. */
   offer({ id, clusterId, view }: Offer): string {
     const known = this.newest?.clusterId ?? '';
-    if (clusterId === '') return 'a new server joins after the recovery';
+    if (clusterId === '')
+      return 'a new server can join only after the view leader has recovered the cluster view';
     if (known !== '' && clusterId !== known) {
-      return `it belongs to cluster ${clusterId}, others here to ${known}`;
+      return `this server belongs to cluster ${clusterId}, but the other servers to ${known}`;
     }
-    if (view === null || view.rows.length === 0) return 'it has no view of its cluster';
+    if (view === null || view.rows.length === 0) return 'this server has no view of its cluster';
     const problem = protocolProblem('its view', protocolOf(view), BUILD);
     if (problem !== null) return problem.text;
     this.heard.add(id);

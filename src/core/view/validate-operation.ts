@@ -48,10 +48,15 @@ export function objection(
     if (problem !== null) return problem;
   }
   if (context !== null && !isForOrdered(operation) && keysOf(operation).some(isOrdered)) {
-    return invalid('an ordered namespace accepts this operation only as a transaction');
+    return invalid(
+      'an ordered namespace accepts this kind of operation only as a step of a transaction',
+    );
   }
   if (hasForeignPart(operation)) {
-    return invalid('the operation has a part that belongs to another kind of operation');
+    return invalid(
+      `the operation sets a field that its kind (${kind}) does not take; check after, writes, ` +
+        'reads, snapshot, ordered, end and queued',
+    );
   }
   switch (operation.kind) {
     case OperationKind.OrderedRead:
@@ -60,7 +65,9 @@ export function objection(
     case OperationKind.Delete:
     case OperationKind.Set:
       if (operation.condition > ConditionKind.IfVersion && !isIfMissing(operation)) {
-        return invalid('this kind of operation does not take this condition');
+        return invalid(
+          `a set or a delete does not take the condition number ${operation.condition}`,
+        );
       }
       return (
         keyObjection(operation.key) ??
@@ -71,7 +78,7 @@ export function objection(
       return keyObjection(operation.key) ?? addObjection(operation);
     case OperationKind.Expire:
       if (operation.condition === ConditionKind.None) return keyObjection(operation.key);
-      return invalid('an expire cannot have a condition');
+      return invalid('an expire operation cannot have a condition');
     case OperationKind.SetR:
       return writesObjection(operation);
     case OperationKind.GetR:
@@ -82,13 +89,16 @@ export function objection(
     case OperationKind.Snapshot:
     case OperationKind.Follow:
       if (kind === OperationKind.Clear && operation.client === '') {
-        return invalid('a clear needs a client id and a request number');
+        return invalid('a clear operation needs a client id and a request number');
       }
       if (kind === OperationKind.Clear && operation.condition !== ConditionKind.None) {
-        return invalid('a clear cannot have a condition');
+        return invalid('a clear operation cannot have a condition');
       }
       if (kind === OperationKind.Follow && !isFollow(operation)) {
-        return invalid('a watch of hashed keys needs a range, and the bytes of their namespace');
+        return invalid(
+          'a watch of hashed keys needs a range, and in the field `key` the prefix of a ' +
+            'hashed namespace',
+        );
       }
       // A newer view may have this bucket.
       if (rows.length > 0 && operation.bucket >= rows.length && (context?.epoch ?? 0) <= epoch) {
@@ -102,7 +112,7 @@ export function objection(
         return invalid('an ordered namespace must be read with range requests');
       }
       if (kind === OperationKind.Snapshot && operation.snapshot === null) {
-        return invalid('the request is empty');
+        return invalid('the snapshot operation lacks its field `snapshot`');
       }
       return null;
     default:
@@ -154,18 +164,25 @@ function orderedObjection({
   client,
   ordered,
 }: Operation): { code: Code; detail: string } | null {
-  if (ordered === null) return invalid('the request is empty');
-  if (!isOrdered(key) || key.length !== SPACE_BYTES) return invalid('the namespace is not ordered');
+  if (ordered === null)
+    return invalid('the operation on an ordered namespace lacks its field `ordered`');
+  if (!isOrdered(key) || key.length !== SPACE_BYTES)
+    return invalid('the operation needs an ordered namespace, but its namespace is not ordered');
   if (
     ordered.type === 'follow' ||
     changesNamespace(ordered) !== (kind === OperationKind.OrderedWrite)
   ) {
-    return invalid('the type of the request does not match the kind of its operation');
+    return invalid(
+      'an operation of kind ' +
+        `${kind === OperationKind.OrderedWrite ? 'ORDERED_WRITE' : 'ORDERED_READ'} cannot carry ` +
+        `this "${ordered.type}" request; ORDERED_WRITE is for changes, ORDERED_READ for reads ` +
+        'and renewals, and FOLLOW for watches of hashed keys',
+    );
   }
   if (ordered.type === 'restore') return restoreObjection(ordered);
   if (ordered.type === 'grant') return grantObjection(ordered);
   if (ordered.type === 'revoke' && client === '') {
-    return invalid('a revoke needs a client id and a request number');
+    return invalid('revoking a lease needs a client id and a request number');
   }
   if (ordered.type === 'read') return readObjection(ordered.range, ordered.options);
   if (ordered.type !== 'transact') return null;
@@ -178,7 +195,9 @@ function orderedObjection({
   const isSingle = conditions.length + failure.length === 0 && success.length === 1;
   for (const step of stepsIn(ordered)) {
     if ((step.type === 'expire' || step.type === 'clear') && !(isSingle && step === success[0])) {
-      return invalid('an expire or a clear must be the only part of its transaction');
+      return invalid(
+        'an expire or a clear must be the only step of its transaction, without conditions',
+      );
     }
     const problem = stepObjection(key, step);
     if (problem !== null) return problem;
@@ -200,7 +219,8 @@ function sizeObjection(all: readonly Branches[]): { code: Code; detail: string }
   }
   const detail =
     `a transaction can have at most ${setrWrites} conditions, as many steps in each branch, ` +
-    `${nestedTransactions} nested ones, and ${transactionParts} conditions and steps in all`;
+    `${nestedTransactions} nested transactions, and ${transactionParts} conditions and ` +
+    'steps in all';
   return { code: Code.TooManySteps, detail };
 }
 
@@ -277,7 +297,7 @@ function restoreObjection(part: RestorePart): { code: Code; detail: string } | n
   const { oldest, keys, changes, leases, isLast } = part;
   if ((isLast || part.backup === 0) && keys.length + changes.length + leases.length > 0) {
     return invalid(
-      'the last part of a restore, or one without a backup id, must have no keys, ' +
+      'the last request of a restore, or one without a backup id, must have no keys, ' +
         'changes or leases',
     );
   }
@@ -351,7 +371,7 @@ function addObjection({ value, condition }: Operation): { code: Code; detail: st
     return invalid('an add cannot have a condition on the version');
   }
   if (fromDecimal(value) !== null) return null;
-  return invalid(`an add needs a whole number from ${DECIMAL_RANGE}`);
+  return invalid(`an add operation needs a whole number from ${DECIMAL_RANGE}`);
 }
 
 function keysObjection(keys: readonly string[]): { code: Code; detail: string } | null {
@@ -381,13 +401,15 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
   const keys = new Set<string>();
   for (const { key, value, condition, ifVersion, ttlMs = 0 } of writes) {
     if (condition === ConditionKind.IfHeld) return invalid('a setr can depend on at most one lock');
-    if (condition === ConditionKind.IfMissing) return invalid('only a set can have this condition');
+    if (condition === ConditionKind.IfMissing)
+      return invalid('a setr cannot have the condition IF_MISSING, which is only for a set');
     if (condition === ConditionKind.IfNotNegative)
-      return invalid('only an add can have this condition');
+      return invalid('a setr cannot have the condition IF_NOT_NEGATIVE, which is only for an add');
     const isExpire = writes.length === 1 && value !== null && ttlMs !== KEPT_TTL;
     if (condition === ConditionKind.KeepsValue && !isExpire) {
       return invalid(
-        'a write that keeps its value must be the only write of its setr, and not a delete',
+        'a write that changes only the time to live must be the only write of its setr, and ' +
+          'not a delete',
       );
     }
     if (isOrdered(key)) {

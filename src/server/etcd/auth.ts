@@ -13,7 +13,7 @@ const OWN_USERS = ownError(
 const BY_CERTIFICATES = ownError(
   'UNIMPLEMENTED',
   'authentication is on if the servers have certificates',
-  'start them with or without --certs-dir',
+  'start the servers with --certs-dir to turn it on, or without to turn it off',
 );
 
 /** The users are those of kvs, and a password is one of the user's tokens. */

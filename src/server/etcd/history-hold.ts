@@ -16,7 +16,8 @@ const UNREAD_MS = 300_000;
 
 export const HOLD_LOST = ownError(
   'UNAVAILABLE',
-  'the revision of the answer was compacted during an outage, a pause or a lack of space',
+  'the revision that the answer reads was compacted before the answer was sent, during an ' +
+    'outage, a pause or a lack of space',
   'repeat the call',
 );
 

@@ -53,7 +53,7 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
       throw ownError(
         'UNIMPLEMENTED',
         'kvs derives alarms from the free space',
-        'they cannot be activated by a client',
+        'a client cannot activate an alarm',
       );
     }
     const isListed = action === AlarmAction.GET && alarm !== AlarmType.CORRUPT;

@@ -62,7 +62,11 @@ export function decodeRequest(method: ServedMethod, bytes: Buffer, mostBytes: nu
     return method.requestDeserialize(bytes.length <= SMALL_BYTES ? bytes : boundedReader(bytes));
   } catch (error) {
     if (error instanceof EtcdError) return error;
-    return ownError('INVALID_ARGUMENT', `the request is not valid (${error})`, 'correct it');
+    return ownError(
+      'INVALID_ARGUMENT',
+      `the request is not valid (${error})`,
+      'correct the request',
+    );
   }
 }
 

@@ -124,7 +124,7 @@ function comparisonOf({ key, rangeEnd, target, result, targetUnion }: Compare): 
     throw ownError(
       'INVALID_ARGUMENT',
       'a comparison has an unknown target or result',
-      'correct it',
+      'correct the comparison',
     );
   }
   const given = targetUnion?.$case === member ? targetUnion?.value : undefined;

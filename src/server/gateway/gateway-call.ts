@@ -42,7 +42,8 @@ const RARE_MS = 100;
 const IDS = [0];
 const NO_CAPACITY = refused(
   Code.Overloaded,
-  'earlier calls on this connection did not finish in time, or their answers are not read',
+  'earlier calls on this connection did not finish in time, or the client does not read ' +
+    'their answers',
 );
 
 /** The number that the caller has given its write, so an earlier call may have sent it. */
@@ -116,7 +117,9 @@ export class GatewayCall implements StoreConnection {
     draft.client = isWrite(operation) ? clientIdOf(draft.identity, client) : '';
     // A store sends a second write only to repeat a transaction after a conflict.
     if (isWrite(operation) && this.hasWritten && this.key !== undefined) {
-      const why = 'the transaction was aborted, for example by a move; no key was changed';
+      const why =
+        'the transaction was aborted, for example because its keys moved to another server; no ' +
+        'key was changed';
       throw KvsError.ofCode(Code.Conflict, why, 'try again with a new client_sequence');
     }
     this.hasWritten ||= isWrite(operation);
@@ -230,7 +233,10 @@ export class GatewayCall implements StoreConnection {
       if (leftMs <= 0 || this.isOver) return late;
       const waitMs = quota === null ? 0 : quota.admit() === null ? quota.waitMs : RETRY_MS;
       if (waitMs === 0) break;
-      late = refused(Code.Overloaded, 'the client has used up its share of this server');
+      late = refused(
+        Code.Overloaded,
+        "the client has used up its share of this server's resources",
+      );
       await sleep(Math.ceil(Math.min(waitMs, leftMs)));
     }
     quota?.take(1, 0);

@@ -53,7 +53,7 @@ export function conditionsOf(request: { condition: number; ifVersion: number }):
   const { condition, ifVersion } = request;
   if (condition === ConditionKind.IfVersion) return { ifVersion };
   if (condition > ConditionKind.IfVersion)
-    throw invalid('only the method Exchange accepts this condition');
+    throw invalid(`only the gRPC method Exchange accepts the condition number ${condition}`);
   if (ifVersion > 0) throw invalid('if_version requires the condition CONDITION_KIND_IF_VERSION');
   return { ifAbsent: condition === ConditionKind.IfAbsent };
 }

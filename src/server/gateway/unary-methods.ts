@@ -83,14 +83,17 @@ const METHODS: {
   },
 
   expire: async (store, { key, ttlMs, persist }) => {
-    if (persist === ttlMs > 0) throw invalid('an expire needs either ttl_ms above 0, or persist');
+    if (persist === ttlMs > 0)
+      throw invalid('an expire request needs either ttl_ms above 0, or persist');
     return { found: await store.expire(toBinary(key), ttlMs, NO_OPTIONS) };
   },
 
   clear: async (store, { range, all }) => {
     const keys = keyRangeOf(range);
     if (all !== (keys.start + keys.end === '')) {
-      throw invalid('a clear needs either a range with a bound, or `all` to delete all keys');
+      throw invalid(
+        'a clear request needs either a range with a bound, or `all` to delete all keys',
+      );
     }
     let deleted = 0;
     try {
@@ -98,7 +101,7 @@ const METHODS: {
     } catch (error) {
       if (deleted === 0 || !(error instanceof KvsError)) throw error;
       const why = `${error.message}; ${deleted} keys were deleted before`;
-      throw KvsError.ofCode(Code.OutcomeUnknown, why, 'call again to delete the others');
+      throw KvsError.ofCode(Code.OutcomeUnknown, why, 'call again to delete the remaining keys');
     }
     return { deleted };
   },
@@ -155,7 +158,7 @@ function timeLeftFor(call: UnaryRequest): number {
 function inSession(store: Store, token: string): Store {
   if (store.kind === 'causal') return new SessionStore(store as HashedStore, token);
   const why = `namespace ${store.space.name} is ${store.kind}: it needs no session`;
-  throw invalid(why, 'leave out session');
+  throw invalid(why, 'leave out the field `session`');
 }
 
 function sessionOf(store: Store): string {

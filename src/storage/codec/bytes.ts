@@ -154,7 +154,7 @@ export class ByteReader {
 
   private take(size: number): number {
     const start = this.at;
-    if (start + size > this.buffer.length) throw new RangeError('the data is truncated');
+    if (start + size > this.buffer.length) throw new RangeError('a stored record is truncated');
     this.at = start + size;
     return start;
   }

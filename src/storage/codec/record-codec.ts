@@ -174,7 +174,8 @@ export function readHead(payload: Buffer): RecordHead {
 
 function readHeadOf(input: ByteReader): RecordHead {
   const type = TYPES[input.u8()];
-  if (type === undefined) throw new RangeError('the type is unknown');
+  if (type === undefined)
+    throw new RangeError('a record of the write-ahead log has an unknown type');
   const [of, sequence] = [input.u32(), input.number()];
   const last = type === 'entries' ? input.number() : sequence;
   const former = type === 'regrouped' ? input.list(() => input.u32()) : NONE;
@@ -190,7 +191,8 @@ export function readRecord(payload: Buffer): LogRecord {
       case 'entries': {
         const commitPoint = input.number();
         const entries = readEntries(input.passage()) ?? [];
-        if (entries.length === 0) throw new RangeError('there are no entries');
+        if (entries.length === 0)
+          throw new RangeError('a record of the write-ahead log should hold entries, but has none');
         return { type, log, run: EntryRun.of(entries), commitPoint };
       }
       case 'cut':
@@ -256,7 +258,7 @@ function decode<T>(payload: Buffer, read: (input: ByteReader) => T): T {
   const input = new ByteReader(payload);
   try {
     const value = read(input);
-    if (!input.ended) throw new RangeError('bytes are left over');
+    if (!input.ended) throw new RangeError('a stored record has extra bytes after its last field');
     return value;
   } catch (error) {
     throw undecodable(error);

@@ -172,7 +172,8 @@ export class ValueFiles {
   /** Reads an entry for `decode`, within `reads.inPool`. Rejects unless it is intact. */
   async fetch(link: Link): Promise<Buffer> {
     const entry = await this.directory.fetch(link);
-    if (!isIntactEntry(entry, link)) throw new Error('the value has moved, or is damaged');
+    if (!isIntactEntry(entry, link))
+      throw new Error('a value was not found intact in its file: it has moved, or is damaged');
     return entry;
   }
 

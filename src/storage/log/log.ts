@@ -229,7 +229,7 @@ export class Log {
     for (let position = from; position < this.durableEnd;) {
       const payload = reader.inWindow(position) ?? (await reader.payload(position));
       if (payload === null)
-        throw new StorageError('FAILED', 'the log was truncated while it was read');
+        throw new StorageError('FAILED', 'the write-ahead log was truncated while it was read');
       const wait = visitor(position, readRecord(payload));
       position += FRAME_HEADER_BYTES + payload.length;
       if (wait !== undefined) await wait;
@@ -239,7 +239,7 @@ export class Log {
   async recordAt(position: number): Promise<LogRecord> {
     const payload = await this.reader(4096).payload(position);
     if (payload === null)
-      throw new StorageError('FAILED', 'the log was truncated while it was read');
+      throw new StorageError('FAILED', 'the write-ahead log was truncated while it was read');
     return readRecord(payload);
   }
 
@@ -273,7 +273,8 @@ export class Log {
 
   private get last(): Segment {
     const last = this.segments.at(-1);
-    if (last === undefined) throw new StorageError('FAILED', 'the log has no segment');
+    if (last === undefined)
+      throw new StorageError('FAILED', 'the write-ahead log has no segment file');
     return last;
   }
 

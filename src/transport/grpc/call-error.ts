@@ -137,12 +137,15 @@ export function isRefusedConnection(details: string): boolean {
 const TLS_REASONS: readonly (readonly [RegExp, string])[] = [
   [
     /wrong version number|packet length too long|WRONG_VERSION_NUMBER/,
-    'it has no TLS, but this process does (see kvss:// and --certs-dir)',
+    'the server has no TLS, but this process does (see kvss:// and --certs-dir)',
   ],
-  [/certificate has expired/, 'its certificate has expired; create it again with --force'],
-  [/altnames/, 'its certificate is for other names; create it again with this one'],
+  [/certificate has expired/, "the server's certificate has expired; create it again with --force"],
+  [
+    /altnames/,
+    "the server's certificate is for other names; create it again with the name in this address",
+  ],
   [
     /self.signed|unable to (?:get|verify)|certificate signature failure/,
-    'its certificate is from another CA than those trusted here (tls.ca, or ca.crt)',
+    "the server's certificate is from another CA than those trusted here (tls.ca, or ca.crt)",
   ],
 ];

@@ -8,7 +8,7 @@ import { CallError, STATUS } from './call-error.js';
 /** Time for the answer to a ping. Computing a large view can keep a view leader busy, ms. */
 export const ANSWER_MS = 5000;
 export const NO_TLS =
-  'it closed the connection at once, so it may require TLS (see kvss:// and --certs-dir)';
+  'the server closed the connection at once, so it may require TLS (see kvss:// and --certs-dir)';
 
 /** A method as the generated code describes it, as far as a caller needs that. */
 export interface Callable<Request, Response> {

@@ -107,7 +107,11 @@ export class ClientCall extends EventEmitter {
     });
     this.reader = new MessageReader(
       (message, isCompressed) => {
-        if (isCompressed) this.close(STATUS.INTERNAL, 'a compressed message');
+        if (isCompressed)
+          this.close(
+            STATUS.INTERNAL,
+            'the server sent a compressed message, which this client does not accept',
+          );
         else if (!this.pinger.takes(message)) this.emit('data', message);
       },
       (why) => this.close(STATUS.RESOURCE_EXHAUSTED, why),
@@ -119,7 +123,8 @@ export class ClientCall extends EventEmitter {
         const ended = endIn(fields, last);
         if (ended !== null) this.close(ended.status, ended.details, ended.refusal);
         else if (valueOf(fields, ACCEPTED_FIELD) !== undefined) this.onOpen();
-        else if (!this.isOpen) this.close(STATUS.UNIMPLEMENTED, 'the stream is not served here');
+        else if (!this.isOpen)
+          this.close(STATUS.UNIMPLEMENTED, 'the requested gRPC stream is not served here');
       },
       onData: (chunk, start, end, last) => {
         this.pinger.hear(end - start, this.connection.heardMs);

@@ -22,7 +22,7 @@ import { callerFields, timeoutFields } from './request-fields.js';
 
 const CLOSED = 'the connection was closed';
 /** grpc-js does not say why it has given a connection up. */
-const LOST = 'it has closed the connection, or has not answered a ping';
+const LOST = 'the server has closed the connection, or has not answered a ping';
 /** Lets the system find a connection that was cut silently, if the channel sends no pings, ms. */
 const TCP_KEEPALIVE_MS = 10_000;
 /** Size of the head of an HTTP/2 frame. */
@@ -116,7 +116,10 @@ export class GrpcJsChannel extends Channel {
         metadata.add(name, value);
       } catch {
         // The error of grpc-js shows the value, which may be a token.
-        return refuse(STATUS.INVALID_ARGUMENT, `the field ${name} is not printable ASCII`);
+        return refuse(
+          STATUS.INVALID_ARGUMENT,
+          `the gRPC metadata field ${name} is not printable ASCII`,
+        );
       }
     }
     // All four kinds of methods look alike on the wire, so this one form serves them.

@@ -131,7 +131,9 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
       return;
     }
     if (bytes.length > MESSAGE_BYTES) {
-      const why = `a message of ${bytes.length} bytes; at most ${MESSAGE_BYTES} are allowed`;
+      const why =
+        `the request is a message of ${bytes.length} bytes; at most ` +
+        `${MESSAGE_BYTES} are allowed`;
       this.fail(STATUS.INVALID_ARGUMENT, why);
     } else this.withStream((stream) => stream.write(frameFor(bytes, 0), written));
   }
@@ -161,7 +163,8 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
     this.route?.onHeard();
     if (end !== null) this.finish(end);
     else if (valueOf(fields, ACCEPTED_FIELD) !== undefined) this.sendEarly();
-    else if (!this.isSending) this.fail(STATUS.UNIMPLEMENTED, 'the call is not served here');
+    else if (!this.isSending)
+      this.fail(STATUS.UNIMPLEMENTED, 'the requested gRPC method is not served here');
   }
 
   onRefused(): void {

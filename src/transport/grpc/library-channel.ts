@@ -128,7 +128,8 @@ export class LibraryChannel extends Channel {
       this.waiting.delete(call);
       this.begun.add(call);
       send();
-      if (this.connection.isExhausted) this.refuseCalls('the connection has no streams left');
+      if (this.connection.isExhausted)
+        this.refuseCalls('the connection has used up its HTTP/2 stream ids');
     }
   }
 

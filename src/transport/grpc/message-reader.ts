@@ -65,7 +65,9 @@ export class MessageReader {
         if (this.prefixAt < PREFIX_BYTES) return;
         this.length = this.prefix.readUInt32BE(1);
         if (this.length > MESSAGE_BYTES) {
-          this.refuse(`a message of ${this.length} bytes; at most ${MESSAGE_BYTES} are allowed`);
+          this.refuse(
+            `received a message of ${this.length} bytes; at most ${MESSAGE_BYTES} are allowed`,
+          );
           this.stop();
         } else if (this.length <= end - at) {
           const message = chunk.subarray(at, at + this.length);

@@ -59,7 +59,11 @@ export async function sendParts(
       if (left > 0) await write(part);
       else if (part.length > 0) last = part;
     }
-    if (left !== 0) throw new Error(`its parts do not have the announced ${bytes} bytes`);
+    if (left !== 0)
+      throw new Error(
+        `the encoded answer does not have its computed size of ${bytes} bytes; this is ` +
+          'a bug in kvs',
+      );
     await write(last);
     return null;
   } catch (error) {
@@ -67,6 +71,6 @@ export async function sendParts(
     if (typeof code === 'number' && code !== status.OK && details !== undefined) {
       return error as Partial<ServiceError>;
     }
-    return { code: status.INTERNAL, details: `a message cannot be written: ${String(error)}` };
+    return { code: status.INTERNAL, details: `a gRPC message cannot be written: ${String(error)}` };
   }
 }

@@ -144,7 +144,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
    */
   write(message: unknown, written?: OnWritten, headroom = 0): boolean {
     if (!this.mayContinue()) {
-      written?.(new Error('the call has already finished'));
+      written?.(new Error('the gRPC call has already finished'));
       return false;
     }
     return this.send(
@@ -156,7 +156,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   /** Sends messages with one write to the socket. Any of them may be a `PartedMessage`. */
   writeAll(messages: readonly unknown[], written?: OnWritten): void {
     const { responseSerialize: encode } = this.method.definition;
-    if (!this.mayContinue()) written?.(new Error('the call has already finished'));
+    if (!this.mayContinue()) written?.(new Error('the gRPC call has already finished'));
     else if (messages.length === 0) written?.();
     else if (!messages.some((message) => message instanceof PartedMessage)) {
       this.send(frameForAll(messages.map((message) => encode(message))), written);
@@ -175,7 +175,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
       return;
     }
     const beforeWrite = (): void => {
-      if (!this.mayContinue()) throw new Error('the call has already finished');
+      if (!this.mayContinue()) throw new Error('the gRPC call has already finished');
       this.begin();
     };
     const queued: Queued[] = [];
@@ -200,7 +200,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   private dequeue(queued: Queued): void {
     const { message, written } = queued;
     this.memory.add(-queuedBytes(queued));
-    if (this.isOver) written?.(new Error('the call has already finished'));
+    if (this.isOver) written?.(new Error('the gRPC call has already finished'));
     else if (message === null) this.end();
     else if (message instanceof PartedMessage) this.sendParted(message, written);
     else this.send(message, written);
@@ -301,7 +301,10 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     if (this.reader.isInside) this.signs?.onPart();
     if (!last || this.isOver) return;
     if (this.reader.isInside) {
-      this.fail({ code: status.INTERNAL, details: 'the last message is truncated' });
+      this.fail({
+        code: status.INTERNAL,
+        details: 'the last gRPC message of the request is truncated',
+      });
       return;
     }
     this.isRead = true;
@@ -387,7 +390,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     this.isRead = false;
     if (this.method.definition.requestStream) this.emit('end');
     else if (this.request === null) {
-      this.fail({ code: status.INTERNAL, details: 'the request has no message' });
+      this.fail({ code: status.INTERNAL, details: 'the gRPC request has no message' });
     } else if (this.signs === null && this.mayContinue()) this.start();
   }
 
@@ -407,7 +410,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
         return;
       }
       if (plain === null) {
-        this.fail({ code: status.INTERNAL, details: 'a message cannot be decompressed' });
+        this.fail({ code: status.INTERNAL, details: 'a gRPC message cannot be decompressed' });
         return;
       }
       this.receivedBytes += plain.length - bytes.length;
@@ -424,7 +427,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     const isWatch = this.method.definition.path === KeyValueServiceService.watch.path;
     const most = isWatch ? WATCH_REQUEST_BYTES : KEPT_REQUEST_BYTES;
     if (bytes > most) {
-      const details = `the request has ${bytes} bytes, more than ${most}`;
+      const details = `the request has ${bytes} bytes, more than ${most}, which is the limit`;
       this.fail({ code: status.RESOURCE_EXHAUSTED, details });
     } else if (this.memory.take(bytes)) this.ownBytes += bytes;
     else this.fail(serviceError(Code.Overloaded, NO_MEMORY));

@@ -85,7 +85,10 @@ export class UnaryCall implements StreamOwner {
     this.keep(chunk, start, end);
     if (this.size > PREFIX_BYTES + MESSAGE_BYTES) {
       this.isServed = true;
-      this.refuse({ code: status.RESOURCE_EXHAUSTED, details: 'the message is too large' });
+      this.refuse({
+        code: status.RESOURCE_EXHAUSTED,
+        details: `the request message is too large; the limit is ${MESSAGE_BYTES} bytes`,
+      });
     } else if (last) this.serve(this.body.subarray(0, this.size));
   }
 
@@ -143,7 +146,7 @@ export class UnaryCall implements StreamOwner {
   private serve(body: Buffer): void {
     this.isServed = true;
     if (body.length < PREFIX_BYTES || body.readUInt32BE(1) !== body.length - PREFIX_BYTES) {
-      this.fail('the request cannot be read', 'the body is not one message');
+      this.fail('the request cannot be read', 'the body is not exactly one gRPC message');
       return;
     }
     const message = body.subarray(PREFIX_BYTES);
@@ -158,7 +161,8 @@ export class UnaryCall implements StreamOwner {
       return;
     }
     inflate(Buffer.from(message), this.stream.memory, (plain) => {
-      if (plain === null) this.fail('the request cannot be read', 'it cannot be decompressed');
+      if (plain === null)
+        this.fail('the request cannot be read', 'its gRPC message cannot be decompressed');
       else if (this.count(plain.length)) this.runInTime(plain);
     });
   }

@@ -430,9 +430,15 @@ export abstract class Http2Connection implements FrameSink {
         stream.lose('the peer reset the stream');
       }
     } else if (type === FrameType.PushPromise) {
-      throw new ConnectionError(Reason.Protocol, 'PUSH_PROMISE, which is not allowed here');
+      throw new ConnectionError(
+        Reason.Protocol,
+        'received an HTTP/2 PUSH_PROMISE frame, which is not allowed here',
+      );
     } else if (type === FrameType.Priority && payload.length !== 5) {
-      const error = new ConnectionError(Reason.FrameSize, `PRIORITY of ${payload.length} bytes`);
+      const error = new ConnectionError(
+        Reason.FrameSize,
+        `an HTTP/2 PRIORITY frame has ${payload.length} bytes instead of 5`,
+      );
       if (stream === undefined) throw error;
       this.resetStream(stream, error.reason);
     }
@@ -465,7 +471,10 @@ export abstract class Http2Connection implements FrameSink {
     for (const stream of this.streams.values()) {
       stream.sendWindow += more;
       if (stream.sendWindow > LARGEST_WINDOW_BYTES) {
-        throw new ConnectionError(Reason.FlowControl, 'the settings make a window too large');
+        throw new ConnectionError(
+          Reason.FlowControl,
+          "the peer's HTTP/2 settings make a flow-control window too large",
+        );
       }
     }
     this.hasWindow = true;
@@ -475,9 +484,16 @@ export abstract class Http2Connection implements FrameSink {
     const more = payload.readUInt32BE() % 2 ** 31;
     if (id === 0) {
       this.sendWindow += more;
-      if (more === 0) throw new ConnectionError(Reason.Protocol, 'a window update of 0 bytes');
+      if (more === 0)
+        throw new ConnectionError(
+          Reason.Protocol,
+          'an HTTP/2 WINDOW_UPDATE frame has an increment of 0',
+        );
       if (this.sendWindow > LARGEST_WINDOW_BYTES) {
-        throw new ConnectionError(Reason.FlowControl, 'the window of the connection is too large');
+        throw new ConnectionError(
+          Reason.FlowControl,
+          'the HTTP/2 flow-control window of the connection is too large',
+        );
       }
       this.hasWindow = true;
     } else if (stream === undefined) this.checkBegun(id);
@@ -506,7 +522,10 @@ export abstract class Http2Connection implements FrameSink {
   /** Only HEADERS and PRIORITY may name a stream that was not begun (§5.1, "idle"). */
   private checkBegun(id: number): void {
     if (id % 2 === 1 && id <= this.lastId) return;
-    throw new ConnectionError(Reason.Protocol, `a frame of stream ${id}, which was not opened`);
+    throw new ConnectionError(
+      Reason.Protocol,
+      `received an HTTP/2 frame for stream ${id}, which was not opened`,
+    );
   }
 
   /** DATA of a closed stream is dropped, unless the peer had closed the stream before. */
@@ -527,5 +546,8 @@ function messageOf({ message, errors = [] }: Error & { errors?: Error[] }): stri
 }
 
 function lateFrame(id: number): ConnectionError {
-  return new ConnectionError(Reason.StreamClosed, `a frame of stream ${id} after its end`);
+  return new ConnectionError(
+    Reason.StreamClosed,
+    `received an HTTP/2 frame for stream ${id}, which is closed`,
+  );
 }

@@ -112,15 +112,16 @@ export class FrameReader {
     this.stream = stream;
     this.left = size;
     if (this.isFirst && (type !== FrameType.Settings || (flags & Flag.Ack) !== 0)) {
-      fail(Reason.Protocol, 'the first frame is not SETTINGS');
+      fail(Reason.Protocol, 'the first HTTP/2 frame is not SETTINGS');
     }
     this.isFirst = false;
     // Other frames are gathered in memory, and none of them needs to be larger.
     const most = type === FrameType.Data ? this.maxFrameBytes : DEFAULT_FRAME_BYTES;
-    if (size > most) fail(Reason.FrameSize, `a frame of ${size} bytes`);
+    if (size > most)
+      fail(Reason.FrameSize, `an HTTP/2 frame has ${size} bytes; the limit is ${most}`);
     const continues = type === FrameType.Continuation;
     if (continues ? stream !== this.openBlock || stream === 0 : this.openBlock !== 0) {
-      fail(Reason.Protocol, 'a CONTINUATION frame is missing or unexpected');
+      fail(Reason.Protocol, 'an HTTP/2 CONTINUATION frame is missing or unexpected');
     }
     checkHead(type, flags, stream, size);
     if (type === FrameType.Data) {
@@ -138,7 +139,7 @@ export class FrameReader {
       this.isPadLengthNext = false;
       this.skipped = chunk[start]!;
       this.left -= 1 + this.skipped;
-      if (this.left < 0) fail(Reason.Protocol, 'more padding than payload');
+      if (this.left < 0) fail(Reason.Protocol, 'an HTTP/2 frame has more padding than payload');
       if (this.left === 0) this.sink.data(EMPTY, 0, 0, this.isLast);
       return start + 1;
     }
@@ -180,7 +181,10 @@ export class FrameReader {
       const fragment = unpadded(payload, flags);
       const hasPriority = (flags & Flag.Priority) !== 0;
       if (hasPriority && fragment.length < PRIORITY_BYTES) {
-        fail(Reason.FrameSize, 'HEADERS without the priority that their flags name');
+        fail(
+          Reason.FrameSize,
+          'an HTTP/2 HEADERS frame has the PRIORITY flag, but no priority fields',
+        );
       }
       this.isLastBlock = this.isLast;
       this.addPart(hasPriority ? fragment.subarray(PRIORITY_BYTES) : fragment);
@@ -201,7 +205,10 @@ export class FrameReader {
     parts.push(Buffer.from(fragment));
     this.partsBytes += fragment.length;
     if (parts.length > BLOCK_PARTS || this.partsBytes > BLOCK_BYTES) {
-      fail(Reason.Calm, `a field block of more than ${BLOCK_PARTS} frames or ${BLOCK_BYTES} bytes`);
+      fail(
+        Reason.Calm,
+        `an HTTP/2 header block has more than ${BLOCK_PARTS} frames or ${BLOCK_BYTES} bytes`,
+      );
     }
     if (!isWhole) return;
     this.openBlock = 0;
@@ -220,34 +227,39 @@ function checkHead(type: number, flags: number, stream: number, size: number): v
   switch (type) {
     case FrameType.Data:
     case FrameType.Headers:
-      if (stream === 0) fail(Reason.Protocol, 'DATA or HEADERS on stream 0');
+      if (stream === 0) fail(Reason.Protocol, 'HTTP/2 does not allow DATA or HEADERS on stream 0');
       if ((flags & Flag.Padded) !== 0 && size === 0)
-        fail(Reason.FrameSize, 'a padded frame is too short');
+        fail(Reason.FrameSize, 'a padded HTTP/2 frame is too short');
       return;
     case FrameType.Priority:
     case FrameType.PushPromise:
-      if (stream === 0) fail(Reason.Protocol, 'a frame on stream 0 that needs a stream');
+      if (stream === 0)
+        fail(Reason.Protocol, 'HTTP/2 does not allow PRIORITY or PUSH_PROMISE on stream 0');
       return;
     case FrameType.ResetStream:
-      if (stream === 0) fail(Reason.Protocol, 'RST_STREAM on stream 0');
-      if (size !== 4) fail(Reason.FrameSize, `RST_STREAM of ${size} bytes`);
+      if (stream === 0) fail(Reason.Protocol, 'HTTP/2 does not allow RST_STREAM on stream 0');
+      if (size !== 4) fail(Reason.FrameSize, `HTTP/2 does not allow RST_STREAM of ${size} bytes`);
       return;
     case FrameType.Settings:
-      if (stream !== 0) fail(Reason.Protocol, 'SETTINGS on a stream other than 0');
+      if (stream !== 0)
+        fail(Reason.Protocol, 'HTTP/2 does not allow SETTINGS on a stream other than 0');
       if (size % 6 !== 0 || ((flags & Flag.Ack) !== 0 && size !== 0)) {
-        fail(Reason.FrameSize, `SETTINGS of ${size} bytes`);
+        fail(Reason.FrameSize, `HTTP/2 does not allow SETTINGS of ${size} bytes`);
       }
       return;
     case FrameType.Ping:
-      if (stream !== 0) fail(Reason.Protocol, 'PING on a stream other than 0');
-      if (size !== 8) fail(Reason.FrameSize, `PING of ${size} bytes`);
+      if (stream !== 0)
+        fail(Reason.Protocol, 'HTTP/2 does not allow PING on a stream other than 0');
+      if (size !== 8) fail(Reason.FrameSize, `HTTP/2 does not allow PING of ${size} bytes`);
       return;
     case FrameType.GoAway:
-      if (stream !== 0) fail(Reason.Protocol, 'GOAWAY on a stream other than 0');
-      if (size < 8) fail(Reason.FrameSize, `GOAWAY of ${size} bytes`);
+      if (stream !== 0)
+        fail(Reason.Protocol, 'HTTP/2 does not allow GOAWAY on a stream other than 0');
+      if (size < 8) fail(Reason.FrameSize, `HTTP/2 does not allow GOAWAY of ${size} bytes`);
       return;
     case FrameType.WindowUpdate:
-      if (size !== 4) fail(Reason.FrameSize, `WINDOW_UPDATE of ${size} bytes`);
+      if (size !== 4)
+        fail(Reason.FrameSize, `HTTP/2 does not allow WINDOW_UPDATE of ${size} bytes`);
       return;
     default:
   }
@@ -257,6 +269,6 @@ function checkHead(type: number, flags: number, stream: number, size: number): v
 function unpadded(payload: Buffer, flags: number): Buffer {
   if ((flags & Flag.Padded) === 0) return payload;
   const end = payload.length - payload[0]!;
-  if (end < 1) fail(Reason.Protocol, 'more padding than payload');
+  if (end < 1) fail(Reason.Protocol, 'an HTTP/2 frame has more padding than payload');
   return payload.subarray(1, end);
 }

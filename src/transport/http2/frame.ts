@@ -110,14 +110,23 @@ export function readSettings(payload: Buffer, take: (id: number, value: number) 
   for (let at = 0; at + SETTING_BYTES <= payload.length; at += SETTING_BYTES) {
     const [id, value] = [payload.readUInt16BE(at), payload.readUInt32BE(at + 2)];
     if (id === Setting.EnablePush && value > 1) {
-      throw new ConnectionError(Reason.Protocol, 'ENABLE_PUSH is neither 0 nor 1');
+      throw new ConnectionError(
+        Reason.Protocol,
+        'the HTTP/2 setting ENABLE_PUSH is neither 0 nor 1',
+      );
     }
     if (id === Setting.InitialWindowSize && value > LARGEST_WINDOW_BYTES) {
-      throw new ConnectionError(Reason.FlowControl, `a window of ${value} bytes`);
+      throw new ConnectionError(
+        Reason.FlowControl,
+        `the HTTP/2 setting INITIAL_WINDOW_SIZE is too large: ${value}`,
+      );
     }
     const isFrameSize = value >= DEFAULT_FRAME_BYTES && value <= LARGEST_FRAME_BYTES;
     if (id === Setting.MaxFrameSize && !isFrameSize) {
-      throw new ConnectionError(Reason.Protocol, `frames of at most ${value} bytes`);
+      throw new ConnectionError(
+        Reason.Protocol,
+        `the HTTP/2 setting MAX_FRAME_SIZE is out of range: ${value}`,
+      );
     }
     take(id, value);
   }

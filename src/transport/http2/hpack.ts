@@ -93,8 +93,12 @@ export class HpackDecoder {
     }
     if (first < 0x20) return this.literal(4);
     const limit = this.number(5);
-    if (limit > TABLE_BYTES) throw new HpackError('a table that is larger than allowed');
-    if (!isFirst) throw new HpackError('the size of the table changes within a block');
+    if (limit > TABLE_BYTES)
+      throw new HpackError(
+        `the HPACK table size ${limit} exceeds the limit of ${TABLE_BYTES} bytes`,
+      );
+    if (!isFirst)
+      throw new HpackError('the HPACK table size changes in the middle of a header block');
     this.limit = limit;
     this.changes += 1;
     this.evict();
@@ -103,7 +107,8 @@ export class HpackDecoder {
 
   private known(index: number): HeaderField {
     const field = STATIC[index - 1] ?? this.table[this.table.length - index + STATIC.length];
-    if (field === undefined) throw new HpackError(`there is no field ${index}`);
+    if (field === undefined)
+      throw new HpackError(`the HPACK table has no header field with index ${index}`);
     return field;
   }
 
@@ -141,21 +146,21 @@ export class HpackDecoder {
       value += (byte & 0x7f) * factor;
       if (byte < 0x80 && value <= LIST_BYTES) return value;
     }
-    throw new HpackError('a number that is too large');
+    throw new HpackError('an integer in an HPACK header block is too large');
   }
 
   private text(): string {
     const isHuffman = (this.block[this.at] ?? 0) >= 0x80;
     const start = this.number(7) + this.at;
     const { block, at } = this;
-    if (start > block.length) throw new HpackError('a header field is truncated');
+    if (start > block.length) throw new HpackError('an HTTP/2 header field is truncated');
     this.at = start;
     return isHuffman ? unpack(block.subarray(at, start)) : block.toString('latin1', at, start);
   }
 
   private byte(): number {
     const byte = this.block[this.at++];
-    if (byte === undefined) throw new HpackError('a header field is truncated');
+    if (byte === undefined) throw new HpackError('an HTTP/2 header field is truncated');
     return byte;
   }
 }

@@ -53,10 +53,11 @@ export function unpack(bytes: Buffer): string {
         out[size++] = CHARACTERS[at]!;
         code = 0;
         bits = 0;
-      } else if (bits === LONGEST_CODE) throw new HpackError('an invalid Huffman code');
+      } else if (bits === LONGEST_CODE)
+        throw new HpackError('an HTTP/2 header has an invalid Huffman code');
     }
   }
   if (bits > 7 || code !== 2 ** bits - 1)
-    throw new HpackError('a Huffman string with invalid padding');
+    throw new HpackError('an HTTP/2 header has a Huffman string with invalid padding');
   return out.toString('latin1', 0, size);
 }

@@ -111,7 +111,10 @@ export class ServerConnection extends Http2Connection {
     let at = 0;
     while (this.prefaceAt < PREFACE.length && at < chunk.length) {
       if (chunk[at] !== PREFACE[this.prefaceAt]) {
-        throw new ConnectionError(Reason.Protocol, 'this port speaks HTTP/2 without TLS');
+        throw new ConnectionError(
+          Reason.Protocol,
+          'the client did not send the HTTP/2 preface; this port speaks HTTP/2 without TLS',
+        );
       }
       at += 1;
       this.prefaceAt += 1;
@@ -152,11 +155,14 @@ export class ServerConnection extends Http2Connection {
     const stream = this.streams.get(id);
     if (stream !== undefined) this.onTrailers(stream, fields, last);
     else if (id % 2 === 0) {
-      throw new ConnectionError(Reason.Protocol, 'a client must use odd stream ids');
+      throw new ConnectionError(Reason.Protocol, 'an HTTP/2 client must use odd stream ids');
     } else if (id > this.lastId) this.begin(id, fields, last);
     else if (!this.wasLeft(id)) {
       this.checkEnded(id);
-      throw new ConnectionError(Reason.Protocol, `stream ${id} begins after stream ${this.lastId}`);
+      throw new ConnectionError(
+        Reason.Protocol,
+        `HTTP/2 stream ids must increase, but stream ${id} begins after stream ${this.lastId}`,
+      );
     }
   }
 
@@ -238,7 +244,8 @@ export class ServerConnection extends Http2Connection {
         socket.setTimeout(PATIENCE.askMs);
         return;
       }
-      if (isAsked || !this.isBegun) this.close('the client is silent');
+      if (isAsked || !this.isBegun)
+        this.close('the client is silent: it has sent nothing for too long');
       isAsked = true;
       this.writeFrame(frameOf(FrameType.Ping, 0, 0, Buffer.alloc(8)));
       socket.setTimeout(PATIENCE.answerMs);

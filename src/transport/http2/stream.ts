@@ -119,7 +119,7 @@ export class Stream {
     const { connection, id } = this;
     const size = frame.length - HEAD_BYTES;
     if (this.isReset) {
-      written?.(new Error('the stream is closed'));
+      written?.(new Error('the HTTP/2 stream is closed'));
       return false;
     }
     const isPaced = written !== undefined;
@@ -136,7 +136,7 @@ export class Stream {
   /** Like `write`, for bytes that have no room before them, and whose memory the caller counts. */
   writePart(bytes: Uint8Array, written: OnWritten): void {
     if (this.isReset) {
-      written(new Error('the stream is closed'));
+      written(new Error('the HTTP/2 stream is closed'));
       return;
     }
     this.waiting.push({ frame: bytes, at: 0, written, isHeld: false });
@@ -261,7 +261,7 @@ export class Stream {
     this.next = 0;
     for (const { frame, at, written, isHeld } of waiting) {
       if (isHeld) this.hold(at - frame.length - OBJECT_BYTES, written);
-      written?.(new Error('the stream is closed'));
+      written?.(new Error('the HTTP/2 stream is closed'));
     }
   }
 }

@@ -207,7 +207,8 @@ export class CertificateFiles {
     const { subject } = own;
     if (this.kind === 'node' && this.subject !== '' && subject !== this.subject) {
       const [name, former] = [subject, this.subject].map((one) => one.split('\n').at(-1));
-      const what = `${file} has another first name than before: ${name}, not ${former}`;
+      const what =
+        `${file} is for another host than before: its first name is ${name}, ` + `not ${former}`;
       throw KvsError.ofProcess('CERTIFICATES', what, renew);
     }
     this.subject = subject;

@@ -170,7 +170,7 @@ export class ExchangeClient {
     this.closed = true;
     this.stream?.cancel();
     this.spare?.cancel();
-    this.breakAll({ why: 'the link was closed' });
+    this.breakAll({ why: 'the connection to the server was closed' });
   }
 
   private schedule(): void {

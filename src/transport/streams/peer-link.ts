@@ -189,7 +189,8 @@ export function servePeer(
     forget();
     done({ code, details });
   };
-  const replace = (): void => refuse(status.ABORTED, 'the server has opened another stream');
+  const replace = (): void =>
+    refuse(status.ABORTED, 'the sending server has replaced this stream with a new one');
   const forget = (): void => {
     if (sink.streams.get(from) === replace) sink.streams.delete(from);
   };

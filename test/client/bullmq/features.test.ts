@@ -131,7 +131,7 @@ test('large jobs run, and a job, an id or a result beyond the limit is refused w
   const worker = app.worker((job) => (job.name === '0' ? data : 1), { concurrency: 5 });
   expect((await once(worker, 'error'))[0]).toMatchObject({ code: 'TOO_LARGE' });
   await until(async () => (await queue.getJobCountByTypes('completed', 'failed')) === 5);
-  const failedReason = expect.stringMatching(/result of job 1 does not fit/);
+  const failedReason = expect.stringMatching(/job 1 is too large with its result/);
   expect(await queue.getFailed()).toMatchObject([{ failedReason }]);
 });
 

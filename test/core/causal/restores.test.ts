@@ -69,5 +69,5 @@ test('a retry does not write a value again that has expired', () => {
 
 test('no value omits the time to live of its namespace', () => {
   const carts = new Carts([1, 2]);
-  expect(new Session(carts, 'anna').set(1, 'k', 'v', NO_TTL)?.detail).toMatch('cannot omit');
+  expect(new Session(carts, 'anna').set(1, 'k', 'v', NO_TTL)?.detail).toMatch('cannot opt out');
 });

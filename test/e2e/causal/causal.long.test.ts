@@ -96,7 +96,7 @@ describe('a causal namespace', () => {
     // The server says why a tenth of this before it is over: a second also on a busy machine.
     const impatient = await connect({ addresses: cluster.leaderAddress, timeoutMs: 10_000 });
     const waits = impatient.namespace('carts', { kind: 'causal' }).session(alone.token);
-    await expect(waits.get('anna')).rejects.toThrow(/lacks what the session has seen/);
+    await expect(waits.get('anna')).rejects.toThrow(/lacks writes that the session has seen/);
     await impatient.close();
     const removed = await cluster.client(['server', 'remove', id, '--accept-data-loss']);
     expect(removed.stdout.toString()).not.toMatch(/lost entirely/);

@@ -58,7 +58,7 @@ describeWith('etcd', 'chromium')('a newly opened console', () => {
     };
     await page.goto(`https://${standby.ports!.http}/`);
     await signIn(revoked);
-    await page.getByText('this standby cannot verify the token').waitFor();
+    await page.getByText('this standby view leader cannot verify the token').waitFor();
     await page.getByRole('button', { name: 'Sign out' }).click();
     await signIn(tokens.root);
     await page.getByText(/Last known state: epoch \d+, confirmed \d+\w+ ago/).waitFor();

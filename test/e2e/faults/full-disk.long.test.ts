@@ -51,7 +51,7 @@ testIfPossible(
     await expect(refused).rejects.toMatchObject({ code: 'DISK_FULL', outcome: 'not-done' });
     const { code, stderr } = await cluster.client(['set', 'kept', 'after']);
     expect(code).toBe(5);
-    expect(stderr).toContain('delete records, or free up space there');
+    expect(stderr).toContain('delete records, or free up space on the full disk');
     const read = async (key: string): Promise<string | undefined> => {
       const found = await client.get(key);
       return found === null ? undefined : Buffer.from(found.value).toString();

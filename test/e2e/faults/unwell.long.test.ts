@@ -76,7 +76,10 @@ test('addresses that are of no use, and what is there instead', async () => {
       { addresses: web },
       new RegExp(`${web} is the HTTP port of a kvs view leader; .* is ${leader}`),
     ],
-    [{ gateways: leader }, new RegExp(`${leader} is a view leader, not a server; name it with`)],
+    [
+      { gateways: leader },
+      new RegExp(`${leader} is a view leader, not a server; give this address to`),
+    ],
     [{ addresses: leader, gateways: leader }, /^$/, 'get'],
     // Known too late to be told at the connection.
     [

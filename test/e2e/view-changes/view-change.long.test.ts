@@ -76,6 +76,8 @@ describe('kvs-client view change', () => {
     await cluster.start(1);
     await cluster.settled(1);
     const lost = cluster.addServer(['--leader', cluster.servers[0]?.listen ?? '']);
-    await expect(lost).rejects.toThrow(/NOT_LEADER.*this is a server; name its view leader/);
+    await expect(lost).rejects.toThrow(
+      /NOT_LEADER.*this is a server, not a view leader; name its view leader/,
+    );
   });
 });

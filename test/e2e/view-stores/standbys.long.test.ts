@@ -120,7 +120,7 @@ describeWith('etcd')('standby view leaders', () => {
     );
     // The certificate has the addresses of this name, but not the name.
     const foreign = await cluster.client(['--leader', `other.test:${port}`, 'leader', 'list']);
-    expect(foreign.stderr).toContain('its certificate is for other names');
+    expect(foreign.stderr).toContain("the server's certificate is for other names");
 
     // The standby has not read this user from the store.
     const client = await connect({ ...cluster.clientOptions, timeoutMs: WAIT_MS });

@@ -134,7 +134,7 @@ describe('operations', () => {
     const answer = ask(client, get('k'));
     await once(silent, 'connection');
     client.close();
-    expect(await answer).toEqual({ sent: false, why: 'the link was closed' });
+    expect(await answer).toEqual({ sent: false, why: 'the connection to the server was closed' });
   });
 
   test('continue after the server came back at its address', async () => {
@@ -311,7 +311,7 @@ describe('messages between servers', () => {
     await until(() => heard.includes(2));
     old.write({ ...SENDER, to: 5, messages: [beacon(3)] });
     await until(() => why !== undefined);
-    expect(why).toBe('the server has opened another stream');
+    expect(why).toBe('the sending server has replaced this stream with a new one');
     fresh.write({ ...SENDER, to: 5, messages: [beacon(4)] });
     await until(() => heard.includes(4));
     expect(heard).toEqual([1, 2, 4]);

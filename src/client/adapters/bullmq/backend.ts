@@ -28,7 +28,7 @@ interface NewEntry {
 }
 
 /** Ends a removal whose job, or one of its descendants, is locked. */
-const LOCKED = new Error('a job is locked');
+const LOCKED = new Error('the job, or one of its descendants, is locked by a worker');
 
 function refusalOf(code: number, { id, parentKey = '' }: Job): Error {
   return refusal(code, id, 'addJob', { parentKey });
@@ -65,8 +65,16 @@ export class Backend extends Finishing implements IQueueBackend {
     });
     if (ids.length === entries.length) return ids;
     const count = entries.length - ids.length;
-    const why = `the parents of ${count} jobs changed during the call; the other jobs were added`;
-    throw new KvsError('CONFLICT', why, 'add these jobs with another parent', 4, false, 'unknown');
+    const why =
+      `the parent jobs of ${count} jobs changed during the call; the other ` + 'jobs were added';
+    throw new KvsError(
+      'CONFLICT',
+      why,
+      'add the remaining jobs with another parent',
+      4,
+      false,
+      'unknown',
+    );
   }
 
   /** As in Redis, a node whose parent is missing gets a code, and does not stop the others. */

@@ -67,7 +67,9 @@ export class Batcher {
   run<T>(operation: Operation<T>, options: RunOptions = {}): Promise<T> {
     const bytes = OPERATION_BYTES + (options.bytes ?? 0);
     if (this.bytes + bytes > MOST_BYTES) {
-      const why = '256 MiB of operations on jobs wait in this process; this one was not begun';
+      const why =
+        '256 MiB of job operations are already queued in this process, so this operation ' +
+        'was not started';
       return Promise.reject(KvsError.ofCode(Code.Overloaded, why, 'await earlier calls first'));
     }
     this.bytes += bytes;
@@ -117,7 +119,10 @@ export class Batcher {
       if (result === 'committed') {
         for (const [at, pending] of batch.entries()) this.settle(pending, outcomes[at]!);
       } else if (result === 'lost' && ++lost === MOST_LOST) {
-        throw KvsError.ofCode(Code.Unavailable, `${lost} commits got no answer, and had no effect`);
+        throw KvsError.ofCode(
+          Code.Unavailable,
+          `${lost} attempts to commit job operations got no answer, and had no effect`,
+        );
       } else if (result === 'conflict' && ++attempts.conflicts > CONFLICTS_WITHOUT_PAUSE) {
         await sleep(backoffMs(attempts.conflicts - CONFLICTS_WITHOUT_PAUSE, CONFLICT_PAUSE_MS));
       }

@@ -119,7 +119,8 @@ export class Bulk {
       options.atCommit?.(tx);
     });
     return this.complete().catch((error: Error) => {
-      const why = `all ${this.count} changes are committed, but not all are carried out yet`;
+      const why =
+        `all ${this.count} changes to jobs are committed, but not all are ` + 'carried out yet';
       const hint = 'do not repeat the call; a worker will carry out the rest';
       throw new KvsError('OUTCOME_UNKNOWN', `${why}: ${error.message}`, hint, 6, false, 'unknown');
     });
@@ -177,7 +178,8 @@ export class Bulk {
       results.push(...(done ?? []));
       if (done) chunk += 1;
     }
-    if (results.length < this.count) throw new Error('the results have expired');
+    if (results.length < this.count)
+      throw new Error('the results of the bulk operation on jobs have expired');
     await this.store.producers
       .run((tx) => {
         this.forget(tx);

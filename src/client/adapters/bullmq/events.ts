@@ -45,8 +45,11 @@ export class Events {
       const isMissing =
         revision > 0 && ((await this.namespace.get(this.key))?.version ?? 0) > after;
       this.passed = error.oldestRevision ?? (await this.namespace.revision());
-      const why = `events up to revision ${this.passed} have left the history`;
-      const hint = 'read the state of the jobs that you wait for, or keep a longer history';
+      const why =
+        `the queue's events up to revision ${this.passed} were compacted before ` +
+        'they were read';
+      const hint =
+        'read the state of the jobs that you wait for, or give the namespace a longer history';
       if (isMissing) this.onGap(KvsError.ofCode(Code.Compacted, why, hint));
       return null;
     }

@@ -91,7 +91,8 @@ export class Finishing extends Claiming {
       });
     } catch (error) {
       if (!hasCode(error, 'TOO_LARGE')) throw error;
-      const what = `the result of job ${id} does not fit beside its data (${error.message})`;
+      const what =
+        `job ${id} is too large with its result and its data together ` + `(${error.message})`;
       throw tooLarge(what, 'store the result elsewhere, and return its key');
     }
   }

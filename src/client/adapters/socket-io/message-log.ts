@@ -109,7 +109,9 @@ export class MessageLog {
       this.callbacks.onError(KvsError.ofCode(code, `${what} was dropped: ${why}`, hint));
     if (this.#stop.signal.aborted) {
       const why = `${what} was dropped: the adapter is closed`;
-      return this.callbacks.onError(KvsError.ofProcess('CLOSED', why, 'create a new server'));
+      return this.callbacks.onError(
+        KvsError.ofProcess('CLOSED', why, 'create a new Socket.IO server'),
+      );
     }
     let line: string;
     try {
@@ -124,7 +126,9 @@ export class MessageLog {
       return refuse(Code.TooLarge, why, 'send it in parts, or send a reference to it');
     }
     if (this.#queueBytes + bytes > this.maxQueueBytes) {
-      const why = `its ${bytes} bytes do not fit beside the ${this.#queueBytes} that wait for kvs`;
+      const why =
+        `the send queue is full: it holds ${this.#queueBytes} bytes, and ${bytes} ` +
+        'more do not fit';
       return refuse(Code.Overloaded, why, 'run `kvs-client status`, or raise maxQueueBytes');
     }
     this.#queueBytes += bytes;
@@ -263,8 +267,11 @@ export class MessageLog {
     const { version } = await this.keys.set(MESSAGES, '', this.#call);
     // A message is rather lost, which is reported, than repeated.
     if (this.#batch !== null) this.#batch.isSeen = true;
-    const why = 'messages were compacted before this server read them, so its clients reconnect';
-    this.callbacks.onError(KvsError.ofCode(Code.Compacted, why, 'keep a longer history'));
+    const why =
+      'Socket.IO messages were compacted before this server read them, so its clients reconnect';
+    this.callbacks.onError(
+      KvsError.ofCode(Code.Compacted, why, 'give the namespace a longer history'),
+    );
     this.callbacks.onGap();
     return version - 1;
   }
@@ -294,7 +301,12 @@ export class MessageLog {
     try {
       const transaction = { if: [{ key: this.#fence, exists: true }], do: steps };
       const { succeeded } = await this.keys.transact(transaction, this.#call);
-      if (!succeeded) throw KvsError.ofCode(Code.LeaseEnded, 'the fence is gone');
+      if (!succeeded)
+        throw KvsError.ofCode(
+          Code.LeaseEnded,
+          'the lease of this Socket.IO server has expired or was revoked, so its messages ' +
+            'were not written',
+        );
       this.#finish(count);
     } catch (error) {
       for (const group of groups) this.#changed.add(group);
@@ -397,5 +409,5 @@ async function* replay(
       if (version >= last) return;
     }
   }
-  throw KvsError.ofCode(Code.Unavailable, 'the history was not read in time');
+  throw KvsError.ofCode(Code.Unavailable, 'the history of Socket.IO messages was not read in time');
 }

@@ -72,7 +72,7 @@ export class LeaseRecovery {
     const { rows } = this.spaces;
     for (const key of ranges.map(onlyKeyOf)) {
       if (key === null && !table.isLoaded) {
-        const why = 'the new primary is reading the deadlines of the keys';
+        const why = 'the new primary is still loading the expiry times of the keys';
         this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, space.prefix);
         return true;
       }

@@ -40,7 +40,7 @@ const RUN_BYTES = 64 * 1024;
 const WENT_BACK = ownError(
   'FAILED_PRECONDITION',
   'the namespace has lost revisions that this watch has seen',
-  'read again',
+  'read the keys again, and begin a new watch',
 );
 
 export interface FeedSource {
