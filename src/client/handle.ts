@@ -61,8 +61,8 @@ type Method = keyof OrderedNamespace | keyof CausalNamespace | keyof CausalSessi
 
 const OF_CAUSAL: ReadonlySet<Method> = new Set(['get', 'set', 'delete', 'scan', 'count', 'ttl']);
 /**
- * Later calls on the key wait at most this long, ms, for the callback of an `update`. The callback
- * may itself await those calls, which would deadlock.
+ * Longest time that later calls on a key wait for the callback of an `update`, ms. Without a limit,
+ * a callback that awaits such a call would deadlock.
  */
 const CHANGE_MS = 250;
 const ONLY_ORDERED = ['at', 'after', 'lease'] as const;
@@ -160,7 +160,8 @@ export class Handle implements Record<Method, unknown> {
     checkLast(arguments.length, 3, options, accepted.UPDATE_OPTIONS);
     const work = (store: Store, left: KeyOptions, giveWay: () => void): Promise<object | null> =>
       readAndWrite(store, name, left, async (before, write) => {
-        // A copy, because `change` may modify its argument and still decline.
+        // Decodes a copy, because `change` may modify its argument and then decline the update,
+        // which returns the old value.
         const old = before.found
           ? format.decode(Buffer.from(asBuffer(before.value)), name)
           : undefined;
@@ -229,7 +230,8 @@ export class Handle implements Record<Method, unknown> {
       check('range', range, accepted.RANGE);
       checkLast(arguments.length, 2, options, accepted.SCAN_OPTIONS);
       const keys = format.range(range);
-      // Pages are fetched later, and the caller may change its object meanwhile.
+      // Copies the options, because pages are fetched later, and the caller may change its object
+      // meanwhile.
       const own = { ...options };
       let calls = 0;
       return new Paged(
@@ -437,7 +439,8 @@ export class Handle implements Record<Method, unknown> {
           throw KvsError.ofCode(Code.Invalid, `${why}, which \`${method}\` needs`, hint);
         }
         checkOptions(store, options);
-        // Checked here, because some calls send no request, such as those with an empty list.
+        // The abort signal is checked here, because some calls send no request, such as a `getr` of
+        // no keys.
         assertNotAborted(options.signal);
         return work(store, left);
       }),
@@ -459,7 +462,8 @@ export class Handle implements Record<Method, unknown> {
     const store = this.#connection.isDirect ? this.#binding.known() : null;
     if (store === null || options === NONE) return store;
     checkOptions(store, options);
-    // A write under a lock may take several requests.
+    // A write that is conditional on a lock (`under`) may take several requests, so it has no fast
+    // path.
     return options.under === undefined ? store : null;
   }
 

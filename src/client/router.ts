@@ -42,7 +42,10 @@ import { closedError } from './signals.js';
 import { Timeout } from './timeout.js';
 import { isCausal, WriteClock } from './write-clock.js';
 
-/** Minimum interval between two scans for due calls, ms. It grows with the number of open calls. */
+/**
+ * Minimum interval between two scans for calls to retry or to time out, ms. It grows with the
+ * number of open calls.
+ */
 const SWEEP_MS = { least: 25, perCall: 1 / 1000 } as const;
 /**
  * A timer that fires this late, ms, means that the event loop was blocked. Also the longest time
@@ -51,7 +54,10 @@ const SWEEP_MS = { least: 25, perCall: 1 / 1000 } as const;
 const BLOCKED_MS = 1000;
 
 export class Router implements CallSender<Call> {
-  /** All handles of a connection write under one client id. */
+  /**
+   * Assigns the client id and the request numbers by which servers deduplicate writes. All handles
+   * of a connection share it.
+   */
   readonly numbering = Numbering.take();
   readonly order = new CallOrder<Call>(this);
   readonly routes: ServerRoutes;
@@ -60,10 +66,16 @@ export class Router implements CallSender<Call> {
   private readonly writeClock = new WriteClock();
   private readonly calls = new WindowMap<Call>();
   private lastCall = 0;
-  /** Fires for the next due call. Does not keep an idle client's process running. */
+  /**
+   * Fires when the next call must be retried or timed out. Does not keep an idle client's process
+   * running.
+   */
   private timer: Timer | null = null;
   private timerMs = Infinity;
-  /** The lane whose backlog is being sent, and the server whose answer is being reported. */
+  /**
+   * Set only during a step: the lane (a queue of calls for the same logs) whose waiting calls are
+   * being sent, and the address of the server whose answer is being handled.
+   */
   private releasing: Lane<Call> | null = null;
   private answering = '';
   private isClosed = false;
@@ -82,7 +94,7 @@ export class Router implements CallSender<Call> {
   /**
    * Takes ownership of the operation, and returns the call's number for `abort`. Throws if the
    * router is closed. With `isOrdered` false, the operation does not wait for earlier calls on its
-   * keys (D8). A task that already holds its place in that order needs this.
+   * keys (D8). The steps of an `update` need this, because they would wait for the `update` itself.
    */
   submit(
     operation: Operation,
@@ -124,7 +136,8 @@ export class Router implements CallSender<Call> {
     const now = clock.now();
     if (call.place!.hasStalled !== true) call.timeout.progressMs = now;
     if (call.finalRefusal !== null) return this.wakeFor(call, now);
-    // The server is slow but answers. Resending a whole pipeline would make it slower.
+    // This call's server has just answered an earlier call, so it is only slow. The call gets more
+    // time, because resending all pipelined calls would slow the server further.
     if (call.open === 1 && call.attempts === 1 && call.address === this.answering) {
       call.dueMs = now + attempts.ATTEMPT_MS;
       return this.wakeFor(call, now);
@@ -132,7 +145,8 @@ export class Router implements CallSender<Call> {
     if (attempts.isTooLate(call, now)) return this.timeOut(call);
     call.leastClock = putBehind(call, before, call.isUnsure);
     if (call.open === 0) call.attempts = 0;
-    // A pipelined call goes to the server of its predecessor, because a stream keeps the order.
+    // A call that is pipelined behind another goes to the same server, because one stream delivers
+    // them in order.
     if (before.length > 0) this.send(call, now, before[0]!.address);
     else if (call.link !== null || call.lane.admit(call)) this.send(call, now);
     else this.wakeFor(call, now);
@@ -144,7 +158,10 @@ export class Router implements CallSender<Call> {
     if (call !== undefined) this.giveUp(call, 'the call was aborted');
   }
 
-  /** Fails the calls for which `failsFast` is true (all, once closed), as if they had timed out. */
+  /**
+   * Fails open calls as if they had timed out: all if the router is closed, otherwise all but
+   * watches and lease renewals.
+   */
   fail(reason: string): void {
     const calls = Array.from(this.calls.entries(), ([, call]) => call);
     // Newest first, because finishing a call would send the calls that wait for it.
@@ -200,7 +217,8 @@ export class Router implements CallSender<Call> {
     const { lane } = call;
     if (result.epoch > (views.view?.epoch ?? 0)) views.newer(result.epoch, address);
     if (lane.silences.size > 0) lane.silences.delete(address);
-    // If the cluster seemed replaced by another one, an answer shows that ours is back.
+    // Another cluster had appeared at our addresses, but ours has answered, so check the view
+    // again.
     if (views.replaced !== undefined) views.revalidate();
     if (call.isEnded) return;
     if (result.code === Code.Ok) {
@@ -213,9 +231,11 @@ export class Router implements CallSender<Call> {
       return;
     }
     attempts.noteRefusal(call, result, views.view?.epoch ?? 0);
-    // A conflict is no sign of progress: a transaction also aborts when a log does not answer.
+    // A final refusal shows that the servers make progress, which extends the timeouts of similar
+    // calls. A conflict does not, because a transaction also aborts when a participant is silent.
     if (call.finalRefusal === result && result.code !== Code.Conflict) lane.onAnswered(call, now);
-    // The server reports that the call is still queued, which is progress: see `stillQueued`.
+    // The server reports that the transaction is still queued for a key. That counts as progress,
+    // which extends the timeout.
     if (result.more) lane.progressMs = now;
     if (result.code === Code.StaleClock) this.writeClock.correct(result.version);
     this.afterFailure(call, now);
@@ -263,14 +283,17 @@ export class Router implements CallSender<Call> {
   }
 
   /**
-   * Puts a pipelined call back into `CallOrder`, which later passes it to `begin` again. Returns
-   * false for any other call.
+   * Makes a pipelined call wait again for the earlier calls on its keys; `CallOrder` later passes
+   * it to `begin`. Returns false, and does nothing, for any other call.
    */
   private returnToOrder({ place }: Call): boolean {
     return place !== null && this.order.recall(place);
   }
 
-  /** Sends queued calls while the lane's window has space. Fails those with too little time. */
+  /**
+   * Sends the queued calls of a lane (the calls for the same logs) while its flow-control window
+   * has space. Fails calls that are too close to their deadline.
+   */
   private release(lane: Lane<Call>): void {
     const outer = this.releasing;
     if (outer === lane || this.isClosed) return;
@@ -297,7 +320,8 @@ export class Router implements CallSender<Call> {
     }
     if (this.returnToOrder(call)) {
       if (call.open > 0) return;
-      // Frees its slot in the lane, because the call that it waits for may need it.
+      // The call now waits for an earlier one, so it frees its slot in the flow-control window,
+      // which that one may need.
       call.lane.leave(call);
       this.release(call.lane);
     } else if (call.open === 0) {
@@ -307,7 +331,10 @@ export class Router implements CallSender<Call> {
     }
   }
 
-  /** Renews the clock, epoch or request number that was refused as stale. Otherwise false. */
+  /**
+   * Prepares a retry if the write's timestamp, epoch or request number was refused as stale.
+   * Returns false for any other refusal.
+   */
   private refresh(call: Call, refusal: Result): boolean {
     const { operation } = call;
     if (refusal.code === Code.StaleClock) this.writeClock.discard(call);
@@ -356,7 +383,10 @@ export class Router implements CallSender<Call> {
     read(true);
   }
 
-  /** Retries or fails all due calls. Answers that arrived before `readMs` have been read. */
+  /**
+   * Retries overdue calls, and fails those past their deadline. Both are judged at `readMs`, the
+   * time up to which arrived answers have been read.
+   */
   private sweep(readMs: number): void {
     this.timer = null;
     this.timerMs = Infinity;
@@ -401,7 +431,8 @@ export class Router implements CallSender<Call> {
     this.calls.delete(call.number);
     if (this.calls.size === 0) this.timer?.unref();
     if (operation.client === this.numbering.id) this.numbering.resolve(operation.clientSequence);
-    // If the caller sends another request with this timeout, it inherits the lane's progress.
+    // A timeout counts from the last time that the servers made progress on similar calls. That
+    // time is saved, because the caller may reuse the timeout for another request.
     call.timeout.progressMs = Math.max(call.timeout.progressMs, lane.progressMs);
     lane.calls -= 1;
     lane.leave(call);
@@ -414,7 +445,10 @@ export class Router implements CallSender<Call> {
   }
 }
 
-/** True for the operations that `failFast` fails. Watches and lease renewals survive an outage. */
+/**
+ * True for the operations that the client option `failFast` fails during an outage: all but watches
+ * and lease renewals.
+ */
 export function failsFast(operation: Operation): boolean {
   return !isLongPoll(operation) && operation.ordered?.type !== 'renew';
 }

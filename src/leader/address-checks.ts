@@ -7,10 +7,16 @@ import { duplicateOf, identify, IDENTIFY_MS } from '../transport/identify.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import type { IdentifyResponse } from '../wire/gen/kvs/v1/peer.js';
 
-/** Fraction of the caller's timeout that a check may use, so the caller still gets the reason. */
+/**
+ * Fraction of a registration's timeout that the check of its address may use, so the server still
+ * receives the reason for a refusal.
+ */
 const SHARE = 0.8;
 
-/** Most concurrent checks, because any process that reaches the port can start one. */
+/**
+ * Most concurrent address checks. They are limited, because any process that reaches the port can
+ * start one.
+ */
 const MOST_CHECKS = 32;
 
 /** What the checks need of the view leader. */
@@ -21,7 +27,7 @@ interface Members {
 }
 
 interface Processes extends Members {
-  /** Returns the start id (`Registrant.start`) of the server's process, if it sends heartbeats. */
+  /** Returns the random id of the server's current process, if that sends heartbeats. */
   heardStart(server: Ordinal): number | undefined;
 }
 
@@ -31,8 +37,8 @@ export class AddressChecks {
   private readonly running = new Map<string, ReturnType<typeof identify>>();
 
   /**
-   * `isStandalone`: the view is stored with its only server, so a copied directory is a separate
-   * store, not a duplicate server.
+   * `isStandalone`: the view is stored with its only server. A copy of that directory is then a
+   * separate cluster, not a duplicate of the server.
    */
   constructor(
     private readonly credentials: Credentials,
@@ -40,8 +46,8 @@ export class AddressChecks {
   ) {}
 
   /**
-   * Refuses a wrong address, and a second process of one server (V7). After `DUPLICATE` the server
-   * exits, otherwise it tries again.
+   * Refuses a registration with a wrong address, or from a second process of the same server (V7).
+   * After the code `DUPLICATE` the server exits; otherwise it tries again.
    */
   async refusal(
     request: Pick<Registrant, 'id' | 'address' | 'start'>,
@@ -58,7 +64,8 @@ export class AddressChecks {
       if (message !== null) return { code: DUPLICATE, message };
     }
     let message = await this.problem(request, leader, deadline);
-    // The other process may have just crashed, or the view leader cannot connect to it.
+    // Another process has sent this server's heartbeats, but did not answer at its address. It may
+    // have just crashed, or only be unreachable, so the new process must try again.
     if (hearsOther())
       message ??= `another process still sends the heartbeats of server ${known!.ordinal}`;
     return message === null ? null : { code: ADDRESS_REFUSED, message };
@@ -81,7 +88,8 @@ export class AddressChecks {
     const isTaken = others.some((other) => other.address === address);
     const known = members.find((member) => member.id === id);
     if (known?.address === address && !isTaken) return null;
-    // Compares only with live servers: those that stopped together may all get new addresses.
+    // Refuses a mix of loopback and other addresses. Only live servers count, because servers that
+    // stopped together may all get new addresses.
     const mixed = mixedWith(
       others.filter(({ ordinal }) => leader.isLive(ordinal)),
       address,
@@ -96,10 +104,11 @@ export class AddressChecks {
         'one: give each server an address of its own (--advertise)'
       );
     }
-    // A later attempt of this member may have registered meanwhile.
+    // A later attempt of the same server may have registered this address while the check ran.
     const present = Array.from(leader.view.members.values()).find((member) => member.id === id);
     if (present?.address === address) return null;
-    // A member that is not live is accepted unchecked. A live one keeps its working address.
+    // The new address cannot be reached. A known server that is not live is accepted anyway; a live
+    // one is refused, so it keeps its working address.
     if (known !== undefined && !leader.isLive(known.ordinal)) return null;
     return (
       `the view leader cannot connect to this server at ${address} (${found}): start the server ` +

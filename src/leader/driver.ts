@@ -38,15 +38,18 @@ const STORE_FULL = 'the view nearly fills its store: remove users, permissions o
 /** What a tenure (one period as the active view leader) needs of the process that runs it. */
 export interface TenureHost {
   readonly election: Election;
-  /** The error of the last call to the store that failed. */
+  /** The error of the last failed call to the view store. */
   readonly failure: KvsError | null;
-  /** True if the store has no space for more namespaces or users. */
+  /** True if the view store has no space for more namespaces or users. */
   readonly isStoreFull: boolean;
   tick(): void;
   flushSoon(): void;
 }
 
-/** Connects the `ViewLeader` of one tenure to its servers, clients and operators. */
+/**
+ * Connects the `ViewLeader` state machine to servers, clients and operators, for one period as the
+ * active view leader.
+ */
 export class LeaderDriver {
   /** The newest heartbeat stream of each server. */
   private readonly streams = new Map<(reply: LeaderReply) => void, Ordinal>();
@@ -54,7 +57,10 @@ export class LeaderDriver {
   private readonly watchers = new Set<(update: ViewUpdate) => void>();
   /** Functions that close the open streams. */
   private readonly closers = new Set<() => void>();
-  /** Operator commands that wait for a read of the store, as functions that execute them. */
+  /**
+   * Operator commands that wait until a read of the view store confirms that this view leader is
+   * still active. Each is a function that executes the command.
+   */
   private readonly admitted = new Set<() => unknown>();
   /** The newest durable view. Other processes receive only durable views. */
   private durable: View;
@@ -68,7 +74,10 @@ export class LeaderDriver {
   constructor(
     readonly machine: ViewLeader,
     private readonly host: TenureHost,
-    /** True if the disk has space for operator commands, beyond the reserve for failovers. */
+    /**
+     * True if the disk has space to store operator commands, beyond the space that is reserved for
+     * failovers.
+     */
     private readonly hasSpace: () => boolean = () => true,
     private readonly guard: Pick<Guard, 'credentials' | 'validity'> = new OpenGuard(false),
   ) {
@@ -76,7 +85,8 @@ export class LeaderDriver {
       this.machine.onTriedToConnect(server, address, why, performance.now(), failure);
       this.host.flushSoon();
       if (failure !== 'refused') return;
-      // A timer may fire a moment early.
+      // Ticks when the wait for further crashes of servers is over. The 2 ms are added because a
+      // timer may fire early.
       setTimeout(() => host.tick(), TOGETHER_MS + 2).unref();
     });
     this.durable = machine.view;
@@ -88,7 +98,10 @@ export class LeaderDriver {
     return this.durable;
   }
 
-  /** Why no new cluster may be created, or '': see `FoundingGuard.objection`. */
+  /**
+   * Why this view leader must not create a new cluster, such as servers that belong to an existing
+   * one; otherwise ''.
+   */
   get lostView(): string {
     return this.machine.founding.objection;
   }
@@ -136,7 +149,7 @@ export class LeaderDriver {
     return this.machine.isLive(server);
   }
 
-  /** Returns the start id (`Registrant.start`) of the server's process, if it sends heartbeats. */
+  /** Returns the random id of the server's current process, if that sends heartbeats. */
   heardStart(server: Ordinal): number | undefined {
     return this.machine.heardStart(server, performance.now());
   }
@@ -149,7 +162,8 @@ export class LeaderDriver {
   async remove(id: string, acceptLoss: boolean, dryRun: boolean): Promise<Removal> {
     const { operator } = this.machine;
     const remove = (): Removal => {
-      // Ticks first, because this process may just have been paused, which only a tick detects.
+      // Ticks first, to detect whether this process was just paused. Its knowledge of which servers
+      // are alive would then be out of date.
       this.host.tick();
       return operator.remove(id, acceptLoss, dryRun);
     };
@@ -167,12 +181,12 @@ export class LeaderDriver {
     return this.changed(() => this.machine.finalizeUpgrade(leaders()));
   }
 
-  /** Drains a server, or stops draining it. */
+  /** Starts to move all data off a server, or with `undo` stops that. */
   async drain(id: string, undo: boolean): Promise<Draining> {
     return this.changed(() => this.machine.operator.drain(id, undo));
   }
 
-  /** Chooses the servers that hold the data. */
+  /** Makes exactly the servers with these ids hold the data. */
   async change(ids: readonly string[]): Promise<Changing> {
     return this.changed(() => this.machine.operator.change(ids));
   }
@@ -181,7 +195,6 @@ export class LeaderDriver {
     return this.changed(() => this.machine.operator.steer(steering));
   }
 
-  /** Changes the shards. */
   async shards(change: (shards: ShardCommands) => ShardAnswer): Promise<ShardAnswer> {
     return this.changed(() => change(this.machine.shards));
   }
@@ -196,9 +209,9 @@ export class LeaderDriver {
   }
 
   /**
-   * Changes users, their permissions and tokens. It does not read the store first, because a
-   * revocation must apply at once: see `newestUsers`. Commands that wait for such a read run first,
-   * because their permissions are not checked again (S2).
+   * Changes users, their permissions and tokens. Unlike other commands, it does not read the view
+   * store first, because a revocation must apply at once. Commands that wait for such a read are
+   * executed before it, because their permissions are not checked again (S2).
    */
   async users(change: (users: UserCommands) => UserAnswer, grows = false): Promise<UserAnswer> {
     if (grows && this.host.isStoreFull) return unchanged('VIEW_STORE_FULL', STORE_FULL);
@@ -210,7 +223,8 @@ export class LeaderDriver {
 
   /** Sends every later view to the server through `reply`, until `disconnect`. */
   connect(server: Ordinal, reply: (reply: LeaderReply) => void): void {
-    // The earlier stream may belong to a paused process whose disk was copied and started (V7).
+    // Only the newest stream of a server counts. An earlier one may belong to a paused process
+    // whose data directory was copied and started elsewhere (V7).
     const message = 'another heartbeat stream was opened for this server';
     const former = this.streamOf.get(server);
     if (former !== undefined) {
@@ -254,11 +268,13 @@ export class LeaderDriver {
     const status = this.statusWithStore();
     const named = (text: string): string => withAddresses(text, this.machine.view.members);
     const viewChange = { ...status.viewChange, waitsFor: named(status.viewChange.waitsFor) };
-    // Servers learn of their first buckets only when the view is stored.
+    // Shows a new cluster as waiting until its first placement is stored, because servers learn of
+    // their buckets only then.
     if (this.durable.rows.length === 0 && this.machine.view.rows.length > 0) {
       viewChange.phase = 'waiting';
     }
-    // A drain shows as complete only once that is durable, as the server may then be destroyed.
+    // A server shows as drained only once that is durable, because the operator may then destroy
+    // it.
     const members = status.members.map((one) => {
       const { emptied, ...member } = one.member;
       if (!emptied || this.durable.members.get(member.ordinal)?.emptied) return one;
@@ -329,8 +345,9 @@ export class LeaderDriver {
   }
 
   /**
-   * Executes an operator's command and resolves when it is durable. It reads the store first, so
-   * that a view leader that has lost its store or its role refuses before anything has changed.
+   * Executes an operator's command, and resolves when it is durable. Reads the view store first, so
+   * that a view leader that is deposed or cut off from the store refuses before anything has
+   * changed.
    */
   private async changed<T>(change: () => T): Promise<T | OperatorRefusal> {
     let outcome: Promise<T | OperatorRefusal> | undefined;

@@ -39,16 +39,25 @@ import { WriteDelay } from './write-delay.js';
 /** Interval at which a stopping server checks whether it is still needed, ms. */
 const LEAVE_MS = 20;
 const CHECKPOINT_EVERY_MS = 60_000;
-/** Checkpoint interval while the disk is short of space, because a checkpoint frees some. */
+/**
+ * Checkpoint interval while the disk is short of space, ms. It is short, because a checkpoint
+ * truncates the write-ahead log.
+ */
 const CHECKPOINT_WHEN_SHORT_MS = 5_000;
 /** Number of operations between two checks whether the time slice is used up. */
 const STEPS = 16;
-/** A queued operation is refused once it has waited longer than both this, ms, and its timeout. */
+/**
+ * A queued operation is refused once it has waited longer than its timeout, but never before this
+ * time, ms.
+ */
 const LEAST_WAIT_MS = 500;
 const WAITED = refused(Code.Overloaded, 'the request timed out in the queue of a busy server');
-/** Up to this many acknowledgements are sent at once, without waiting for the next batch. */
+/**
+ * If a disk flush releases at most this many acknowledgements, they are sent at once instead of
+ * with the next batch.
+ */
 const FEW_MESSAGES = 2;
-/** A forwarded operation whose link broke is routed again after this time. */
+/** A forwarded operation whose connection broke is routed again after this time, ms. */
 const FORWARD_AGAIN_MS = 50;
 /**
  * With more unwritten bytes than this in the engine, the server admits only a small reserve of
@@ -63,8 +72,8 @@ export interface Network {
   /** Sends all buffered messages now. */
   flush(): void;
   /**
-   * Forwards an operation to another server. The result is null if the link broke. Operations
-   * `from` one connection keep their order.
+   * Forwards an operation to another server. The result is null if the connection broke. Operations
+   * with the same `from` (the client's connection) keep their order.
    */
   forward(
     to: Ordinal,
@@ -127,21 +136,27 @@ export class Driver implements Outbox {
   onTick: () => void = () => undefined;
   private readonly fatal: DriverReports['fatal'];
   private readonly requests = new WindowMap<ServedRequest>();
-  /** The requests that the present input has answered, as a linked list. */
+  /**
+   * The requests that were answered while the current input was handled, as a linked list. For
+   * metrics.
+   */
   private answered: ServedRequest | null = null;
   /** The sender of the current input: a peer, this server after a disk flush, or otherwise 0. */
   private source: Ordinal = 0;
   private nextRequest = 1;
   /** Operations that are not processed yet, by stream and in order. */
   private readonly arrived = new Map<object, Arrived[]>();
-  /** Messages that wait for the newest group commit. Older groups have their own callbacks. */
+  /**
+   * Messages that wait for the newest group commit of the write-ahead log. Those of older group
+   * commits are held by their callbacks.
+   */
   private held: Held | null = null;
   private flushing = false;
   private running = false;
   /** Inputs that arrived while the state machine was running. */
   private readonly later: ((now: number) => void)[] = [];
   private ticker: NodeJS.Timeout | undefined;
-  /** The `TickSchedule.dueMs` for which the timer is set; -Infinity before the start. */
+  /** The time for which the tick timer is set, monotonic ms; -Infinity before the start. */
   private tickDueMs = -Infinity;
   private checkpointing: Promise<void> = Promise.resolve();
   private atCheckpoint = false;
@@ -149,7 +164,10 @@ export class Driver implements Outbox {
   private beatMs = monotonicMs();
   private readonly writeDelay = new WriteDelay();
   private readonly slice = new TimeSlice();
-  /** Queue of completed page reads. Each can take milliseconds, and dozens arrive together (R1). */
+  /**
+   * Queue of finished scans whose results are still to be handled. They are spread over turns of
+   * the event loop, because each can take milliseconds, and dozens arrive together (R1).
+   */
   private readonly pages = new SlicedSteps();
   private stopped = false;
   private readonly load = new CpuLoad();
@@ -178,7 +196,10 @@ export class Driver implements Outbox {
     this.tickSoon();
   }
 
-  /** Waits at most `deadlineMs` until other servers have taken over its logs and causal writes. */
+  /**
+   * Waits at most `deadlineMs` until other servers have taken over this server's logs, and have its
+   * causal writes.
+   */
   async leave(deadlineMs: number): Promise<void> {
     this.run(() => this.machine.prepareToStop());
     const end = monotonicMs() + deadlineMs;
@@ -193,7 +214,7 @@ export class Driver implements Outbox {
     this.run(() => this.machine.diskSpace.note(this.machine.self, level === 'none', isShort));
     if (isShort === this.storage.isShort) return;
     this.storage.isShort = isShort;
-    // A checkpoint frees space.
+    // A checkpoint frees space, because it lets the write-ahead log be truncated.
     if (isShort) this.checkpointSoon();
   }
 
@@ -201,7 +222,8 @@ export class Driver implements Outbox {
   async stop(): Promise<void> {
     this.stopped = true;
     clearTimeout(this.ticker);
-    // Makes a running checkpoint continue without pauses. It reports failures itself.
+    // Waiting for the store makes a running checkpoint skip its pauses. The error is ignored,
+    // because the store reports failures itself.
     await this.storage.store.settled().catch(() => undefined);
     await this.checkpointing;
     await this.checkpoint();
@@ -227,7 +249,7 @@ export class Driver implements Outbox {
 
   /**
    * Handles operations that arrived together. Each is answered once, perhaps before this returns.
-   * `isCounted`: see `Inbound.submit`.
+   * `isCounted`: false if the caller counts them for the metrics itself.
    */
   submit(
     operations: readonly Operation[],
@@ -241,15 +263,17 @@ export class Driver implements Outbox {
       this.storage.store.prefetch(operations);
     }
     const made = { operations, ids, answers, arrivedMs, isCounted, at: 0 };
-    // Scans, counts and clears arrive alone and may be reordered: see `ScanQueue`.
+    // A scan, count or clear may have to wait until the store has sorted its buffered writes. These
+    // arrive alone, and later operations may overtake them: see `ScanQueue`.
     const sorted = operations.length === 1 ? this.sortFor(operations[0]!) : null;
     if (sorted === null) this.enqueue(made);
     else sorted.then(() => this.enqueue(made)).catch(this.fatal);
   }
 
   /**
-   * Prepares the store for a scan, count or clear. Returns null if it is ready. The state machine
-   * cannot wait for that, because its checks must hold at the instant at which it reads.
+   * Sorts the store's buffered writes for a scan, count or clear. Returns null if that is not
+   * needed. It is done beforehand, because the state machine must read in the same step in which it
+   * checks its lease and locks.
    */
   private sortFor(operation: Operation): Promise<void> | null {
     if (!isOfLog(operation.kind) || operation.snapshot !== null) return null;
@@ -266,7 +290,8 @@ export class Driver implements Outbox {
     const before = this.arrived.get(from);
     if (before === undefined) this.arrived.set(from, [made]);
     else before.push(made);
-    // Otherwise `serve` is already running or scheduled, and will reach these operations.
+    // If the queue was not empty, `serve` is already running or scheduled, and will reach these
+    // operations.
     if (isFirst) this.serve();
   }
 
@@ -320,7 +345,7 @@ export class Driver implements Outbox {
     return this.requests.size;
   }
 
-  // Outbox
+  // The methods of `Outbox`, through which the state machine sends and persists.
 
   send(to: Ordinal, message: PeerMessage): void {
     this.network.send(to, message);
@@ -372,7 +397,10 @@ export class Driver implements Outbox {
     this.network.toLeader(message);
   }
 
-  /** Time since the last heartbeat, which waits until all earlier log records are durable. */
+  /**
+   * Time since the last heartbeat was sent, ms. A heartbeat waits for the write-ahead log, so this
+   * grows while the disk is stuck.
+   */
   get stuckMs(): number {
     return monotonicMs() - this.beatMs;
   }
@@ -395,7 +423,8 @@ export class Driver implements Outbox {
       return 0;
     const { store, backlog } = this.storage;
     if (backlog === 0) return 0;
-    // This write is delayed by the compaction backlog, so start the deferred compactions now.
+    // LevelDB's compactions are deferred after a start. Their backlog now delays this write, so
+    // start them.
     if (store.isStarting) store.resume();
     return this.writeDelay.next(memoryOf(operation), backlog, monotonicMs());
   }
@@ -615,7 +644,8 @@ export class Driver implements Outbox {
 
   /** Routes an operation again after its link broke. Its request number makes that idempotent. */
   private routeAgain(request: number, operation: Operation, deadlineMs: number): void {
-    // Requests below 0 belong to the state machine itself.
+    // Does nothing if the request is already answered. Negative requests are the state machine's
+    // own, and are never in `requests`.
     const served = this.requests.get(request);
     if ((request > 0 && served === undefined) || this.stopped) return;
     setTimeout(() => {

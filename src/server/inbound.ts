@@ -49,7 +49,10 @@ export class Inbound implements OperationSink, PeerSink {
     return this.view?.parameters.replicaCount === 1;
   }
 
-  /** Passes operations to the driver. `isCounted`: false if the caller updates `counts` itself. */
+  /**
+   * Passes operations to the driver. `isCounted`: false if the caller counts them for the metrics
+   * itself.
+   */
   submit(
     operations: readonly Operation[],
     ids: readonly number[],

@@ -29,14 +29,20 @@ import { notLeaderText } from './leader-relay.js';
 
 /** Time without an answer after which registration is retried, ms. It doubles up to `most`. */
 const CALL_MS = { least: 300, most: 2000 } as const;
-/** Lower bound of that time per server in the cluster, ms, because all may register together. */
+/**
+ * The wait for an answer to a registration is at least this, ms, times the number of servers,
+ * because all may register together.
+ */
 const CALL_PER_SERVER_MS = 5;
 /** Deadline of a registration, ms. Its answer may wait for two writes to a slow view store. */
 const REGISTER_MS = 15_000;
 const NO_ANSWER = new CallError(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
 const PING_MS = 1000;
 const RETRY_MS = 200;
-/** Pause between attempts while a standby may take over, ms; at least 1 ms per server. */
+/**
+ * Pause between attempts to register while a standby view leader may take over, ms; at least 1 ms
+ * per server in the cluster.
+ */
 const TAKEOVER_RETRY_MS = 25;
 /**
  * Interval of health checks of a view leader with standbys, ms. After twice this time without an
@@ -45,17 +51,21 @@ const TAKEOVER_RETRY_MS = 25;
 const CHECK_MS = 250;
 const RETRY_CAP_MS = 2000;
 /**
- * Longest backoff of a member, ms: `least`, or `perServer` times the cluster's size. A view leader
- * that lost its view must receive a registration of some member soon: see `FoundingGuard`.
+ * Longest backoff between registrations of a server that has joined before, ms: `least`, or
+ * `perServer` times the cluster's size. It is short, because a view leader that lost its view must
+ * receive such a registration before it creates a new cluster.
  */
 const MEMBER_RETRY_MS = { least: 250, perServer: 30 } as const;
 /** Code for an error that carries no refusal code. */
 const UNNAMED = 'REFUSED';
 const RECOVERING: ErrorCode = 'RECOVERING';
-/** A missing view leader is logged as a warning after this time, ms, which exceeds a restart. */
+/**
+ * An unreachable view leader is logged as a warning after this time, ms, which is longer than its
+ * restart takes.
+ */
 const WARN_MS = 10_000;
 
-/** What a server reports about itself. `view`: the newest durable one. */
+/** What a server reports about itself when it registers. `view`: its newest durable view. */
 export type Description = Omit<RegisterRequest, 'epoch' | 'viewAtMs' | 'view'> & {
   readonly view: View | null;
 };
@@ -89,10 +99,16 @@ export class LeaderLink {
   /** The view leader that was found last; '' before the first. */
   private address = '';
   private monitor: Monitor | null = null;
-  /** Cluster id of the open heartbeat stream. If '', any view leader is tried: see `--recover`. */
+  /**
+   * Cluster id of the open heartbeat stream. Without a stream it is '', and a view leader of any
+   * cluster is tried, because one that has lost its view (`--recover`) does not know the id.
+   */
   private clusterId = '';
   private stream: Call<HeartbeatRequest> | null = null;
-  /** Open calls of clients that this server has forwarded. A takeover cancels them (H1). */
+  /**
+   * Open calls of clients that this server has forwarded to the view leader. They are cancelled
+   * when a standby takes over (H1).
+   */
   readonly relayed = new Set<Cancellable>();
   private closed = false;
   /** True once this process has registered. */
@@ -103,11 +119,14 @@ export class LeaderLink {
   private attemptMs = -Infinity;
   /** Registrations in flight. A later attempt does not cancel them, and the first success wins. */
   private readonly calls = new Set<Cancellable>();
-  /** The logged problem "not registered", which is resolved at the next registration. */
+  /** Logs that this server is not registered, and then that it is again. */
   private readonly absence: LoggedProblem;
   /** Number of servers in the view of this server; 0 if it is new. */
   private members = 0;
-  /** True after a view leader reported that it lost its view. Registrations then carry ours. */
+  /**
+   * True after a view leader reported that it has lost its view. Registrations then carry this
+   * server's view, from which it recovers.
+   */
   private isViewWanted = false;
   /** Closes the heartbeat stream, if there is one, and registers again. */
   registerAgain: (why: string) => void = () => undefined;
@@ -139,7 +158,10 @@ export class LeaderLink {
     });
   }
 
-  /** The view leader to forward calls to; otherwise the refusal of such a call. */
+  /**
+   * The channel for forwarding calls to the view leader; if there is none, the error with which to
+   * refuse them.
+   */
   get leader(): Channel | Partial<ServiceError> {
     const { finder, address, stream, monitor } = this;
     if (finder.isShared && (stream === null || monitor?.isSilent === true)) {
@@ -155,7 +177,8 @@ export class LeaderLink {
   }
 
   /**
-   * Registers again now, because the network is back. The messages of the last attempt may be lost.
+   * Registers again at once. Call when the network is back, because the messages of the last
+   * attempt may be lost.
    */
   retry(): void {
     const now = performance.now();
@@ -245,7 +268,8 @@ export class LeaderLink {
 
   private whyNotFound(): CallError {
     const { peers, isShared } = this.finder;
-    // The addresses may include storage servers, but at least one must be a view leader.
+    // If all `--leader` addresses are storage servers, the option is wrong: at least one must be a
+    // view leader.
     if (peers.length > 0 && peers.every(({ answer }) => answer?.relayed === true)) {
       const why = notLeaderText(peers[0]!.answer!.active);
       return new CallError(STATUS.FAILED_PRECONDITION, why, NOT_LEADER);
@@ -273,7 +297,8 @@ export class LeaderLink {
       this.onRefused(new RegistrationRefused(error.errorCode, error.details));
       return;
     }
-    // Another cluster's view leader may be at the address. The server keeps its last view (V3).
+    // A refusal may mean that another cluster's view leader is at the address. The server then
+    // keeps serving with its last view (V3).
     const isOther = code === VIEW_LOST ? this.members > 0 : isFinal(error) && code !== NOT_LEADER;
     const { absence } = this;
     if (isOther) {
@@ -284,7 +309,8 @@ export class LeaderLink {
     }
     this.problem = error.reason;
     if (code === ADDRESS_REFUSED) {
-      // The first refusal is not logged, because the machine may just have been busy.
+      // The view leader could not verify our address. The first such refusal is not logged, because
+      // this machine may just have been busy.
       if (failures > 0) absence.report('error', `not registered, trying again: ${error.details}`);
     } else if (code !== TOO_EARLY) {
       const what = `waiting for the view leader at ${this.addresses.join(', ')}: ${this.problem}`;

@@ -35,13 +35,16 @@ import { changeOf } from '../../core/records/range-lists.js';
 const TTL_MS = 10_000;
 /** Longest wait of a long poll for changes, ms. The request's timeout is twice its wait. */
 const QUIET_MS = LIMITS.timeoutMs / 2;
-/** A holder starts to watch its key after this time, ms, so a briefly held lock needs no watch. */
+/**
+ * A lock's holder starts to watch its own key after this time, ms, so a briefly held lock needs no
+ * watch.
+ */
 const UNWATCHED_MS = 20;
 /** Pause after a failed request, before the keys are read again, ms. */
 const AGAIN_MS = { least: 250, most: 250 } as const;
 /**
- * Number of leases that may expire before the caller has started to wait. After that the call
- * fails, because the TTL is too short.
+ * Most attempts whose lease may expire before the call has even seen the lock's queue. After that
+ * the call fails, because the TTL is too short.
  */
 const FIRST_TRIES = 3;
 /** Key prefix of all lock queues. A permission for it allows a user to take and to list locks. */
@@ -60,9 +63,10 @@ function placeOf(revision: Revision): string {
 const arrivals = perProcess(() => ({ last: 0 }));
 
 /**
- * Returns a key suffix that sorts contenders by arrival if their leases were granted at the same
- * revision. A waiter watches the range up to its predecessors, so in a random order each release
- * would wake a third of the queue. A wrong clock affects only performance.
+ * Returns a key suffix that sorts a lock's contenders by arrival if their leases were granted at
+ * the same revision. A waiter watches the key range between itself and its predecessors, so in a
+ * random order each release would wake a third of the queue. A wrong clock affects only
+ * performance.
  */
 function nextArrival(): string {
   const own = arrivals();
@@ -128,7 +132,8 @@ export class Lock implements PublicLock, Fence {
         await this.#store.write(this.key, null, { ...options, under: this }, () => undefined);
       }
     } catch (error) {
-      // A client that closes has released the lock, or has left it to expire.
+      // Neither error is a failure: the lock is already lost, or the closing client has released it
+      // or left it to expire.
       if (!hasCode(error, 'CLOSED', 'LOCK_LOST')) throw error;
     }
     this.#isReleased = true;
@@ -147,7 +152,7 @@ export class Lock implements PublicLock, Fence {
     try {
       return await (lock.#work = work(lock));
     } finally {
-      // The caller needs the outcome of the work. A lock that is not released expires.
+      // Ignores a failed release, which would hide the outcome of `work`. The lock then expires.
       await lock.release().catch(() => undefined);
     }
   }
@@ -170,7 +175,8 @@ export class Lock implements PublicLock, Fence {
     try {
       for (let tries = 1; wait.hasBegun || tries <= FIRST_TRIES; tries += 1) {
         wait.assertWanted();
-        // The key of the previous attempt would stay in the queue until its lease expires.
+        // Deletes the key of the previous attempt, which would otherwise stay in the queue until
+        // its lease expires.
         if (leave !== null) await untilAnswered(leave, wait.nextAttempt());
         try {
           const granted = store.lease(ttlMs, { timeoutMs });
@@ -190,7 +196,8 @@ export class Lock implements PublicLock, Fence {
         } catch (error) {
           const isEnded = wait.attempt.aborted || hasCode(error, 'LEASE_ENDED');
           if (!isEnded && !(wait.hasBegun && isPassing(error))) throw error;
-          // Backs off, because with `failFast` the next request may fail at once, too.
+          // Backs off, because with the client option `failFast` the next request may fail at once,
+          // too.
           if (isOutage(error)) await sleep(backoffMs(0, AGAIN_MS));
         }
       }
@@ -222,9 +229,10 @@ export class Lock implements PublicLock, Fence {
   }
 
   /**
-   * Waits until fewer than `holders` older keys are in the queue, and returns that revision. Also
-   * returns if the lock is no longer `held`. `quietMs` is the time between the requests of a waiter
-   * that is not next in the queue, because there may be hundreds of those.
+   * Waits until fewer than `holders` older keys are in the lock's queue, and returns the revision
+   * at which that was true. Also returns if the lock is no longer `held`. `quietMs` is the time
+   * between the requests of a waiter that is not next in the queue, because there may be hundreds
+   * of those.
    */
   async #waitForTurn(queue: Key, holders: number, quietMs: number, wait: Wait): Promise<Revision> {
     const { attempt } = wait;
@@ -245,7 +253,8 @@ export class Lock implements PublicLock, Fence {
         wait.begin();
         const isNext = older.length === holders;
         const gone = await this.#untilGone(older, revision, isNext ? 0 : quietMs, attempt);
-        // No second read is needed, because every key that is created later is newer than ours.
+        // The lock is ours without another read of the queue, because keys created since are behind
+        // ours.
         if (gone !== null && isNext) return gone;
       }
       return 0;
@@ -268,7 +277,10 @@ export class Lock implements PublicLock, Fence {
     }
   }
 
-  /** Verifies this lock's key, and returns up to `count` keys that directly precede it in age. */
+  /**
+   * Checks that this lock's key still exists, and returns up to `count` keys directly ahead of it
+   * in the queue.
+   */
   async #read(range: KeyRange, count: number, call: CallOptions): Promise<Read> {
     const keys: KeyVersion[] = [];
     const left = (): number => Math.min(count + 1 - keys.length, LIMITS.rangeKeys);
@@ -314,7 +326,8 @@ export class Lock implements PublicLock, Fence {
           this.#store.changes(range, after, quietMs, signal),
           signal,
         );
-        // The revocation of a lease with many keys does not list them, so the queue is read again.
+        // When a lease with many keys is revoked, the change does not list the deleted keys.
+        // Returning null makes the caller read the queue again.
         if (answer.changes.some(({ deleted }) => deleted?.[0]?.lease !== undefined)) return null;
         const versions = answer.changes.flatMap((change) => {
           if (change.deleted === undefined) return change.versions;
@@ -326,7 +339,8 @@ export class Lock implements PublicLock, Fence {
       }
     } catch (error) {
       if (!(error instanceof KvsError) || signal?.aborted === true) throw error;
-      // The next read reports a persistent failure. Only a waiter keeps the process running.
+      // Ignores the error, because the caller reads the keys next, which throws if it persists. The
+      // pause keeps the process running only for a waiter, not for a holder.
       const pauseMs = error.code === 'COMPACTED' ? 0 : backoffMs(0, AGAIN_MS);
       await sleep(pauseMs, { signal, ref: signal !== undefined });
     }
@@ -341,7 +355,10 @@ interface Read {
 
 /** One call that waits for a lock. It consists of attempts, each with its own lease and key. */
 class Wait {
-  /** True once the lock was seen to be taken. After that, transient errors are retried. */
+  /**
+   * True once the call has seen that another client holds the lock. From then on, transient errors
+   * are retried.
+   */
   hasBegun = false;
   isLate = false;
   private present = new AbortController();
@@ -384,7 +401,9 @@ class Wait {
     return this.attempt;
   }
 
-  /** Starts the timer for `waitMs`. */
+  /**
+   * Call when the lock is found to be taken. Starts the timer that ends the wait after `waitMs`.
+   */
   begin(): void {
     if (this.hasBegun) return;
     this.hasBegun = true;
@@ -419,7 +438,8 @@ export async function* holdersOf(
           if (version.value === null) queue.delete(version.key);
           else queue.set(version.key, version);
         }
-        // Without a token, the snapshot is not complete yet.
+        // A batch without a resume token belongs to the initial snapshot, which is not complete
+        // yet.
         if (token === '') continue;
         let first: KeyVersion | null = null;
         for (const one of queue.values())

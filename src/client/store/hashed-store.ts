@@ -82,7 +82,8 @@ export class HashedStore implements Store {
     read: (result: Result) => T,
   ): Promise<T> {
     const { under, keeps } = options;
-    // Only a transaction can depend on a lock, or keep the expiry time of the old value.
+    // Sends a plain write if possible. A write that depends on a lock, or keeps the old value's
+    // expiry time, must be a transaction.
     if (under === undefined && (keeps === undefined || keeps.ttlMs + this.space.ttlMs === 0)) {
       const kind = value === null ? OperationKind.Delete : OperationKind.Set;
       return this.ask(kind, this.stored(key), value, options, read);
@@ -121,7 +122,8 @@ export class HashedStore implements Store {
       return this.ask(OperationKind.Add, this.stored(key), toDecimal(amount), parts, sumIn);
     }
     return alone(this, key, options, (store, left) => {
-      // The write below is a set conditional on the version, so `ifNotNegative` is checked here.
+      // Under a lock, an add is a read and a compare-and-set, so the client checks `ifNotNegative`
+      // itself.
       const plain = { ...left, ifNotNegative: undefined };
       return readAndWrite(store, key, plain, async (before, write) => {
         const value = checkedSum(before.found ? before.value : null, amount, ifNotNegative);
@@ -210,7 +212,10 @@ export class HashedStore implements Store {
     return ttlMs === undefined || value === null ? plain : { ...plain, ttlMs };
   }
 
-  /** Sends a transaction, and retries it after a conflict. `read` also gets its request number. */
+  /**
+   * Sends a transaction, and retries it after a conflict. `read` converts the result, and also gets
+   * the number by which servers deduplicate the request.
+   */
   private async commit<T>(
     changes: readonly ConditionalWrite[],
     options: Fenced,
@@ -220,7 +225,8 @@ export class HashedStore implements Store {
     const { under, signal, timeoutMs } = options;
     const timeout = Timeout.of(connection, options);
     const writes = under === undefined ? changes : [this.partOf(under), ...changes];
-    // The lock's key is in a named namespace, and operations on such keys need a view context.
+    // A lock's key is never in the namespace `default`, so the request must carry the client's view
+    // epoch, by which the server knows the namespace.
     const context = under && factory.viewContext;
     // Keeps the place in the call order, so that later calls on the keys wait for the retries.
     let kept: CallPlace | undefined;

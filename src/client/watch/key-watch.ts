@@ -24,7 +24,7 @@ import type { ViewSource } from '../view-source.js';
 import { progressFor, type WatchTokens } from './watch-tokens.js';
 import type { BucketParts } from '../store/operation-factory.js';
 
-/** An answer for a log, or the reason why there is none. */
+/** The answer to a long poll of one replicated log, or the error of that poll. */
 interface Arrived {
   readonly log: LogId;
   readonly after: Sequence;
@@ -42,7 +42,7 @@ class Arrivals {
     this.wake();
   }
 
-  /** Wakes a waiting `take`. */
+  /** Makes a waiting `take` return without an answer, after a view change or an abort. */
   hurry(): void {
     this.wake();
   }
@@ -68,10 +68,13 @@ export class KeyWatch {
   private readonly open = new Set<LogId>();
   private positions = new LogPositions(0, 0);
   private readonly namespace: number;
-  /** The one bucket that holds the whole range, or null: see `BucketReads.onlyBucketOf`. */
+  /** The bucket that holds the whole watched range; null if the range may span several. */
   private readonly only: BucketId | null;
   private view: View;
-  /** Longest time until a server reports progress, ms. */
+  /**
+   * Longest wait of a long poll, ms. The server then answers with its position, even without
+   * changes.
+   */
   private waitMs = 0;
   /** True once the watch has its start positions. From then on, failed requests are retried. */
   private hasBegun = false;
@@ -89,7 +92,10 @@ export class KeyWatch {
     this.view = reads.view();
   }
 
-  /** See `Store.watch`. `timeoutMs` applies to each request. */
+  /**
+   * Yields the batches of the watch: a snapshot if requested, then the changes. `timeoutMs` applies
+   * to each request.
+   */
   async *run(timeoutMs: number): AsyncGenerator<ChangeBatch, void> {
     const { from, snapshot = false, progressMs, signal } = this.options;
     this.waitMs = progressFor(timeoutMs, progressMs);
@@ -122,7 +128,10 @@ export class KeyWatch {
     return row === undefined ? [] : [{ log: row.log, buckets: [only] }];
   }
 
-  /** Returns the current position of each log, and records the logs' versions in the filter. */
+  /**
+   * Returns the current position of each log. Passes each log's version to `filter`, which drops
+   * changes that a snapshot already contains.
+   */
   private async begin(filter?: SnapshotFilter): Promise<LogPositions> {
     const { buckets } = this;
     const positions = new LogPositions(buckets[0]!, buckets.length);
@@ -189,7 +198,10 @@ export class KeyWatch {
     }
   }
 
-  /** Yields changes forever. With `isEager`, every answer also yields an empty batch. */
+  /**
+   * Yields changes forever. With `isEager`, each answer of a server also yields an empty batch, so
+   * that the caller can check the position.
+   */
   private async *changes(filter?: SnapshotFilter, isEager = false): AsyncGenerator<ChangeBatch> {
     const { arrivals } = this;
     const { progressMs = 0, signal } = this.options;

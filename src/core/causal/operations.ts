@@ -19,7 +19,7 @@ import { hasCausal } from '../view/namespace.js';
 import { ABSORBED, type Vector } from '../common/version-vector.js';
 import { isForgotten, isUp, type LogRow } from '../view/view.js';
 
-/** The causal buckets of this server, as operations use them. */
+/** What `CausalOperations` needs of this server's replicas of causal buckets. */
 interface CausalBuckets {
   readonly bucket: (id: BucketId) => CausalBucket;
   readonly known: (id: BucketId) => Vector;
@@ -27,13 +27,18 @@ interface CausalBuckets {
   readonly knownByOthers: (id: BucketId) => Vector;
   readonly confirmation: Confirmation;
   readonly proofs: ContextProofs;
-  /** True if this server serves the causal store of the bucket. */
+  /** True if this server may serve the causal keys of the bucket. */
   readonly serves: (id: BucketId, row: LogRow) => boolean;
   readonly intake: Intake;
-  /** True when this replica has all surviving writes of a server that was given up at `epoch`. */
+  /**
+   * True when this replica has all surviving writes of a server that was removed from the cluster
+   * at `epoch`.
+   */
   readonly hasRest: (bucket: CausalBucket, server: Ordinal, epoch: Epoch) => boolean;
   readonly change: (bucket: CausalBucket, change: Partial<CausalChange>, fresh: boolean) => void;
-  /** Call when the write with that number is durable. */
+  /**
+   * Call when a causal write is durable. `number` counts the writes that this server has accepted.
+   */
   readonly onWritten: (bucket: BucketId, number: number) => void;
 }
 
@@ -44,7 +49,10 @@ interface CausalBuckets {
 export class CausalOperations {
   readonly reads: CausalReads;
   readonly writes: CausalWrites;
-  /** True while operations are parked until this restarted server has compared its writes. */
+  /**
+   * True while operations may be parked, because this restarted server has not yet asked the other
+   * replicas for writes that its disk lost.
+   */
   private isWaiting = true;
   private turn = 0;
   /** True once the server is about to stop. */
@@ -53,7 +61,7 @@ export class CausalOperations {
   constructor(
     private readonly host: HostWith<'requests' | 'integrity' | 'parking' | 'quotas'>,
     private readonly clock: CausalClock,
-    /** Number of the last write that this server accepted. */
+    /** Sequence number of the last causal write that this server accepted. */
     number: number,
     private readonly buckets: CausalBuckets,
   ) {
@@ -99,7 +107,7 @@ export class CausalOperations {
    */
   takes(request: number, operation: Operation, bucket: BucketId, row: LogRow): boolean {
     const { context } = operation;
-    // Only operations on keys of namespaces have a context.
+    // Without a context, the operation is for the namespace `default`, which is not causal.
     if (context === null) return false;
     const { host } = this;
     const problem = namesObjection(operation, host.view);
@@ -138,7 +146,8 @@ export class CausalOperations {
       else host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
     }
-    // A stopping server may not replicate the write, and sessions would wait until it restarts.
+    // A stopping server forwards writes. It might exit before it has replicated one, and sessions
+    // that saw the write would then wait until it restarts.
     const isTooLate = this.isStopping && isWrite(operation) && this.othersUp(row).length > 0;
     if (isTooLate || !this.buckets.serves(bucket, row)) {
       this.pass(request, operation, bucket, row);
@@ -153,7 +162,8 @@ export class CausalOperations {
     if (this.awaitsRow(request, operation, bucket)) return;
     this.skipNumbers();
     const excess = this.clock.objectionTo(context);
-    // A signed clock is accepted: it is from a stored write that this server may never receive.
+    // A session clock that is too far ahead is accepted only if a server has signed it. It then
+    // comes from a real write, which this server may never receive.
     if (excess !== null && this.buckets.proofs.verified(context) === null) {
       host.requests.refuse(request, bucket, Code.Invalid, excess);
     } else if (this.isDeleteWithoutSpace(operation, bucket)) {
@@ -167,7 +177,9 @@ export class CausalOperations {
     } else this.reads.submit(request, operation, bucket);
   }
 
-  /** True if the operation waits for its row from a slow disk, as in `Admission.coldRows`. */
+  /**
+   * Returns true, and parks the operation, if its record must first be fetched from a slow disk.
+   */
   private awaitsRow(request: number, operation: Operation, id: BucketId): boolean {
     const { store, fetches } = this.host;
     if (!store.isSlow || isOfBucket(operation.kind)) return false;

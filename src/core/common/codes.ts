@@ -43,11 +43,11 @@ export interface CodeRow {
   readonly grpcStatus: number;
   /** Exit code of the command line. */
   readonly exitCode: number;
-  /** A client may send the same request (same number) again. */
+  /** True if a client may send the same request again, with the same request number. */
   readonly retryable: boolean;
-  /** The refusal itself proves that this attempt changed nothing. */
+  /** True if this code proves that the refused attempt changed nothing. */
   readonly noEffect: boolean;
-  /** What to do next. */
+  /** Advice for the user, shown with the error. */
   readonly hint: string;
 }
 

@@ -141,8 +141,8 @@ export class HashedKeys {
   }
 
   private write(request: number, operation: Operation): void {
-    // Ignores damage, because a set without a condition may replace a damaged record. Other writes
-    // read the record again below.
+    // Logs the delete of an expired value first. A damaged record is ignored here, because an
+    // unconditional set may replace it. Other writes read it again below, and fail there.
     if (this.expiry.mayBeDue(operation.key)) {
       this.host.integrity.guarded(() => this.records.endWhatIsDue([operation.key]));
     }
@@ -162,7 +162,8 @@ export class HashedKeys {
       this.refuseFor(request, operation, Code.ConditionNotMet, why, current);
       return;
     }
-    // A delete of an absent key is logged, too, so that no retry deletes a later value (D4).
+    // Even a delete of an absent key is logged. That records its result, so that a late retry
+    // cannot delete a value that is written later (D4).
     const previous = deletes && current.exists ? current.version : 0;
     const kind = deletes ? EntryKind.Delete : EntryKind.Set;
     const { key, ttlMs } = operation;
@@ -170,11 +171,15 @@ export class HashedKeys {
     this.logWrite(request, operation, kind, value, deletes ? { previous } : null);
   }
 
-  /** Resolves `IfMissing`: no condition if the record is lost, otherwise `IfAbsent`. */
+  /**
+   * Returns the condition to check. `IfMissing` becomes no condition if the record is damaged
+   * beyond repair, and `IfAbsent` otherwise.
+   */
   private conditionOf({ key, condition }: Operation): ConditionKind {
     if (condition !== ConditionKind.IfMissing) return condition;
     if (this.records.isLost(key, false)) return ConditionKind.None;
-    // Throws if a large value is damaged. The condition alone would not read the value.
+    // Reads the value only to throw if it is damaged. Checking the condition would not read a large
+    // value.
     this.records.newest(key);
     return ConditionKind.IfAbsent;
   }
@@ -186,12 +191,14 @@ export class HashedKeys {
   private add(request: number, operation: Operation): void {
     const { key, ttlMs } = operation;
     const newest = this.records.newest(key);
-    // The entry replaces an expired value, so no delete needs to be logged first.
+    // An expired value counts as absent. The add's entry overwrites it, so no delete is logged
+    // first.
     const record = newest !== undefined && !this.expiry.isDue(newest) ? newest : null;
     const ifNotNegative = operation.condition === ConditionKind.IfNotNegative;
     const sum = sumOf(record && bare(record), fromDecimal(operation.value) ?? 0, ifNotNegative);
     if (typeof sum !== 'number') {
-      // The refusal may reveal the expiry, so log the delete: the value must not reappear (TTL).
+      // The refusal may reveal that the value has expired, so the delete is logged first. The value
+      // can then never reappear (TTL).
       this.records.endWhatIsDue([key]);
       this.refuseFor(request, operation, sum.code, sum.detail);
       return;
@@ -201,12 +208,16 @@ export class HashedKeys {
     this.logWrite(request, operation, EntryKind.Add, value);
   }
 
-  /** Logs the value again with another expiry time, so watchers and replicas see a set. */
+  /**
+   * Changes a key's TTL. Logs the value again with the new expiry time, so watchers and replicas
+   * see a set.
+   */
   private expire(request: number, operation: Operation): void {
     const { key, ttlMs } = operation;
     this.records.endWhatIsDue([key]);
     const record = this.records.newest(key);
-    // An absent key gets an entry, too, so that no retry changes a later value (D4).
+    // Logs an entry even for an absent key. It records the result, so that a late retry cannot
+    // change a value that is written later (D4).
     if (record === undefined) this.logWrite(request, operation, EntryKind.Delete, null);
     else {
       const value = this.expiry.livingFor(key, bare(record), ttlMs);
@@ -229,8 +240,9 @@ export class HashedKeys {
   }
 
   /**
-   * Commits a transaction that writes only to this log. It needs no votes, because one entry
-   * commits or refuses all of it. It locks nothing while it waits, so it may wait for any commit.
+   * Commits a transaction that writes only to this log. It needs no two-phase commit, because one
+   * entry commits or refuses all of it. It holds no locks while it waits for keys, so it cannot
+   * deadlock.
    */
   private commit(request: number, operation: Operation): void {
     const { serving } = this;
@@ -254,7 +266,10 @@ export class HashedKeys {
     serving.answerAtCommit(request, operation, entry);
   }
 
-  /** Returns the refusal if the transaction's lock is lost or a condition fails; otherwise null. */
+  /**
+   * Returns why the transaction must abort: its client has lost the lock that it names, or a
+   * condition fails. Otherwise null.
+   */
   private abortOf(
     operation: Operation,
     asked: readonly ConditionalWrite[],
@@ -318,7 +333,8 @@ export class HashedKeys {
     if (kind === OperationKind.Add) {
       host.integrity.guarded(() => {
         const record = this.primary.state.headOf(key, host.store);
-        // The key has gone. Its TTL is 1 ms, because 0 would mean that it never expires.
+        // If the key no longer exists, reports a TTL of 1 ms, because 0 would mean that it never
+        // expires.
         result.ttlMs = record === undefined ? 1 : this.expiry.ttlOf(record);
       });
     }

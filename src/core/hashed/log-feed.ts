@@ -14,7 +14,10 @@ import { kept, shown, versionsIn } from './entry-changes.js';
 import { logsPrevious } from './replaced-values.js';
 import type { HashedLog } from './hashed-log.js';
 
-/** Changes stay in memory for this time after the last request, ms, for the watcher's next one. */
+/**
+ * Recent changes stay in memory for this time after the last watch request, ms, so the next request
+ * needs no disk read.
+ */
 const KEPT_MS = 10_000;
 /** The prefix under which all watchers are indexed: this feed does not separate namespaces. */
 const ALL = '';
@@ -29,7 +32,9 @@ const NO_PREVIOUS =
  */
 export class LogFeed {
   private readonly watchers: Watchers;
-  /** Time of the last request; -Infinity: entries are not kept. */
+  /**
+   * Time of the last watch request, monotonic ms; -Infinity while no changes are kept for watchers.
+   */
   private askedMs = -Infinity;
 
   constructor(
@@ -74,8 +79,9 @@ export class LogFeed {
       return;
     }
     if (place.after > after) {
-      // Skips the gap between a former log and its successor, which has no changes. The answer
-      // covers only these buckets, because others may be at another position.
+      // After a split or merge, the new log's sequences may start above the end of the former one.
+      // The answer moves the watcher over that gap, but only for these buckets, because others may
+      // be at another position.
       host.requests.answer(request, followed(host, place.buckets, place.after, []));
       return;
     }
@@ -98,7 +104,10 @@ export class LogFeed {
     else this.tell(watcher, recent, newest);
   }
 
-  /** Call when an entry is committed, before the participant drops the transaction's intent. */
+  /**
+   * Passes a committed entry to the watchers. Call before the two-phase commit drops its intent
+   * entry, which has the transaction's writes.
+   */
   onCommitted(entry: Entry): void {
     if (!this.isWatched) return;
     const intent = this.serving.participant.intentOf(entry);
@@ -109,11 +118,12 @@ export class LogFeed {
     });
   }
 
-  /** Reports progress to requests that have waited long enough. */
+  /** Answers the long polls whose wait has expired, with their position and no changes. */
   tick(): void {
     const { host, watchers } = this;
     for (const { request, operation, after } of watchers.takeDue(host.now)) {
-      // Without the lease, a newer primary may have committed further changes.
+      // "No changes" is a read, and needs the primary's lease: a newer primary may have committed
+      // some.
       if (this.serving.admission.mayAnswer(request)) this.answer(request, after, []);
       else host.requests.route(request, operation);
     }

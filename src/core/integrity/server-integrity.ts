@@ -14,7 +14,9 @@ import { Scrub } from './scrub.js';
 interface IntegrityCallbacks extends RepairCallbacks {
   readonly primaryOf: Scrub['primaryOf'];
   causalRepair(): CausalRepair;
-  /** Returns the token of the most recently started asynchronous task. Tokens increase. */
+  /**
+   * Returns the id (token) of the most recently started disk task, such as a read. Ids increase.
+   */
   lastToken(): number;
 }
 
@@ -29,7 +31,10 @@ export class ServerIntegrity implements Integrity {
   readonly copyCheck: CopyCheck;
   /** True if parked operations can be retried, because their damaged records were replaced. */
   isRetryDue = false;
-  /** For each bucket, the value of `lastToken` when its records were deleted on this server. */
+  /**
+   * For each bucket, the id of the last disk task that started before its records were deleted
+   * here. Damage that such tasks report is ignored.
+   */
   private readonly forgottenAt = new Map<BucketId, number>();
 
   constructor(
@@ -74,8 +79,8 @@ export class ServerIntegrity implements Integrity {
   }
 
   /**
-   * Starts repairs for the damage that a read found, unless that copy was deleted since. Returns
-   * the last damage.
+   * Starts repairs for the damaged records that a read found, unless their bucket was deleted here
+   * since. Returns the state of the last repair.
    */
   noteAll(read: Completion): Damage {
     const errors = read.type === 'damaged' ? [read.error] : ('damage' in read && read.damage) || [];

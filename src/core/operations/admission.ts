@@ -71,11 +71,14 @@ interface AdmissionCallbacks {
 export class Admission implements Gates {
   readonly turns = new UpdateTurns();
   private readonly pauses = new WritePauses();
-  /** For each request, the unresolved transactions that were logged before it arrived. */
+  /** For each waiting range read, the two-phase commits that were unresolved when it arrived. */
   private readonly awaited = new Map<number, { sinceMs: number; names: readonly string[] }>();
-  /** Bytes of `expire` entries logged since none was uncommitted, and the last one's sequence. */
+  /**
+   * Bytes of the `expire` entries logged since all such entries were last committed, and the
+   * sequence of the newest.
+   */
   private readonly kept = { bytes: 0, last: 0 };
-  /** True while a read waits for answers to beacons. */
+  /** True while a read waits for the replicas to confirm that this server is still the primary. */
   private isConfirming = false;
 
   constructor(
@@ -84,17 +87,22 @@ export class Admission implements Gates {
     private readonly host: HostWith<'requests' | 'peers' | 'parking' | 'quotas'>,
   ) {}
 
-  /** Calls `passes` with the gates of the operation's kind. `space`: its ordered namespace. */
+  /**
+   * Runs the admission checks (gates) for the operation's kind, and returns true if it may execute
+   * now. `space`: its ordered namespace, if any.
+   */
   admits(request: number, operation: Operation, space?: Space): boolean {
     const { gates } = TRAITS[operation.kind];
-    // Transactions lock only hashed keys, and readers pause only those.
+    // Ordered namespaces skip two checks, because only hashed keys are locked by transactions or
+    // paused by a `getr`.
     const own = space === undefined ? gates : gates & ~(Lock | Pause);
     return this.passes(own, request, operation, undefined, space);
   }
 
   /**
-   * Runs the gates in order, and returns true if all let the operation proceed. `??=` skips the
-   * rest after the first stop. If `key` is set, it is checked instead of the operation's keys.
+   * Runs the admission checks (gates) in the bit mask `gates`, and returns true if all pass.
+   * Otherwise the operation is parked or answered; `??=` skips the remaining checks. If `key` is
+   * set, it is checked instead of the operation's keys.
    */
   passes(gates: number, request: number, operation: Operation, key?: Key, space?: Space): boolean {
     let verdict: Verdict = PROCEED;
@@ -121,8 +129,9 @@ export class Admission implements Gates {
   }
 
   /**
-   * Parks or answers the operation. Unless it waits for a key, it leaves the keys' queues. There it
-   * would block transactions, and thus a split or merge of the log that it may be waiting for.
+   * Parks or answers an operation that failed a check. Unless it waits for a key, it leaves the
+   * lock queues of its keys. There it would block transactions, and thus a split or merge of the
+   * log that it may be waiting for.
    */
   private stop(request: number, operation: Operation, stop: Stop): void {
     const { host, serving } = this;
@@ -147,8 +156,9 @@ export class Admission implements Gates {
   }
 
   /**
-   * Waits for rows from a slow disk, before any gate grants a turn or reserves space. A write that
-   * reads nothing waits, too, because in the log it would delay the commit of all later ones.
+   * Makes the operation wait until its records are fetched from a slow disk. This comes before the
+   * checks that reserve anything. Even a write that reads nothing waits, because applying its entry
+   * would block the commit of all later ones.
    */
   private coldRows(operation: Operation, space?: Space): Verdict {
     const { store, fetches } = this.host;
@@ -165,8 +175,9 @@ export class Admission implements Gates {
   }
 
   /**
-   * The writes in `after` must be in this log, and for a read also committed (D8). An aborted
-   * `setr` does not count, because its client may repeat it under a new number.
+   * Keeps a client's calls in order: its earlier writes (`after`) must be in this log, and for a
+   * read also committed (D8). An aborted `setr` does not count, because its client may repeat it
+   * under a new number.
    */
   private callOrder(operation: Operation): Verdict {
     const { client, after, kind } = operation;
@@ -184,23 +195,29 @@ export class Admission implements Gates {
     return isRead(kind) && last > 0 ? awaitCommit(last, 'again') : PROCEED;
   }
 
-  /** Lets updates that contend for a key read it one after the other: see `UpdateTurns`. */
+  /**
+   * Lets contending read-modify-write updates read a key one at a time, so that their writes do not
+   * conflict: see `UpdateTurns`.
+   */
   private updateTurn(request: number, { key, isQueued, timeoutMs }: Operation): Verdict {
     const { host, turns } = this;
     if (!isQueued || isOverdue(host.now - host.parking.sinceMs(request), timeoutMs)) return PROCEED;
-    // Checked before the lock. Otherwise each transaction that locks the key would move the whole
-    // queue to another group of parked operations.
+    // Checked before the key's lock, so that the reason for waiting stays the same. Parked
+    // operations are grouped by reason, and each transaction on the key would otherwise move them
+    // all.
     if (turns.isTaken(key))
       return wait('the update is queued behind other updates of the key', key, Code.Conflict);
-    // Checked before the turn is taken, because a get that waited afterwards would queue again.
+    // Checks the lock and the lease before the read takes its turn. If it had to wait for them
+    // afterwards, it would go to the back of the queue.
     const verdict = this.lock(key) ?? this.lease(request);
     if (verdict === PROCEED) turns.take(key, host.now);
     return verdict;
   }
 
   /**
-   * Waits until the replicas answer beacons sent after the request arrived, which proves that this
-   * server is still the primary (like Raft's ReadIndex). All reads of a tick share one round.
+   * Waits until the replicas answer beacons (lease renewals) sent after the request arrived, which
+   * proves that this server is still the primary, like Raft's ReadIndex. All reads of a tick share
+   * one round.
    */
   private confirmation(request: number): Verdict {
     if (this.primary.confirmedMs > this.host.parking.sinceMs(request)) return PROCEED;
@@ -222,7 +239,10 @@ export class Admission implements Gates {
     return wait(`there are too few in-sync replicas ${what}`, undefined, Code.NotEnoughReplicas);
   }
 
-  /** A numbered write proceeds only if no earlier attempt can have been logged (D4). */
+  /**
+   * Deduplicates writes by client id and request number. A write proceeds only if no earlier
+   * attempt can have been logged (D4).
+   */
   private duplicate(operation: Operation): Verdict {
     const { client, clientSequence, firstEpoch } = operation;
     if (client === '') return PROCEED;
@@ -233,7 +253,9 @@ export class Admission implements Gates {
     if (first === 'resolved') {
       return { ...refuse(Code.AlreadyResolved, RESOLVED), version: clientSequence };
     }
-    // A recorded abort proves nothing here, because the real decision may have been lost.
+    // After `--accept-data-loss`, an earlier attempt may have committed in the lost part of the
+    // log. So a retry from before the loss is refused, unless the log still records that it
+    // committed.
     if ((first === 'new' || !first.committed) && this.mayPrecedeLoss(operation)) {
       return refuse(Code.StaleEpoch, firstEpoch > 0 ? BEFORE_LOSS : SOON_AFTER_LOSS);
     }
@@ -242,13 +264,18 @@ export class Admission implements Gates {
     return sequence === undefined ? PROCEED : awaitCommit(sequence, 'written');
   }
 
-  /** A new client needs a free slot in the table of request results (R2). */
+  /**
+   * Refuses a new client if its user has no free slot in the table that deduplicates requests (R2).
+   */
   private clientIds({ client }: Operation): Verdict {
     const why = client === '' ? '' : this.serving.newClients.objection(client, this.host.now);
     return why === '' ? PROCEED : refuse(Code.Overloaded, why);
   }
 
-  /** Applies back-pressure to `expire` operations: see `KEPT_VALUE_BYTES`. */
+  /**
+   * Makes an `expire` wait while too many bytes of such entries are uncommitted, because each logs
+   * a whole value.
+   */
   private keptValues(operation: Operation): Verdict {
     const { bytes, last } = this.kept;
     const isFull = bytes > KEPT_VALUE_BYTES && last > this.primary.state.commitPoint;
@@ -261,7 +288,10 @@ export class Admission implements Gates {
     return why !== '' && storesData(operation) ? refuse(Code.DiskFull, why) : PROCEED;
   }
 
-  /** Refuses if a namespace is full, and waits while its size is uncertain (Q1). */
+  /**
+   * Refuses a write if its namespace has reached its quota, and makes it wait while the namespace's
+   * size is uncertain (Q1).
+   */
   private quota(request: number, operation: Operation): Verdict {
     return this.host.quotas.admit(request, operation);
   }
@@ -282,7 +312,8 @@ export class Admission implements Gates {
     const holdMs = reads?.holdMs ?? 0;
     let verdict: Verdict = PROCEED;
     for (const key of keys) {
-      // A `getr` pauses writes of its keys even while it waits.
+      // A multi-key read (`getr`) may pause writes of its keys. The pause starts now, even if the
+      // read has to wait for a lock.
       if (holdMs > 0) this.pauses.hold(key, this.host.now, holdMs);
       verdict ??= this.lock(key);
     }
@@ -300,7 +331,10 @@ export class Admission implements Gates {
     return wait('a distributed transaction has locked the key', key);
   }
 
-  /** A write waits while one of its keys `isPaused`. */
+  /**
+   * Makes a write wait while a multi-key read or back-pressure has paused writes of one of its
+   * keys.
+   */
   private pause(operation: Operation, key = operation.key): Verdict {
     const why = 'writes to the key are paused by a read of several keys, or by back-pressure';
     if (operation.writes === null) return this.isPaused(key) ? wait(why, key) : PROCEED;
@@ -334,7 +368,10 @@ export class Admission implements Gates {
     return this.primary.holdsLease || this.primary.confirmedMs > this.host.parking.sinceMs(request);
   }
 
-  /** True while a getr (`WritePauses`) or back-pressure (`ReplacedValues`) delays writes. */
+  /**
+   * True while writes of the key must wait: for a multi-key read (`WritePauses`), or because too
+   * many replaced values are uncommitted (`ReplacedValues`).
+   */
   isPaused(key: Key): boolean {
     return this.pauses.on(key, this.host.now) || this.serving.replaced.delays(key);
   }
@@ -355,7 +392,10 @@ export class Admission implements Gates {
     host.requests.answer(earlier, stillQueued(host, primary.state.bucketOf(keys[0]!)));
   }
 
-  /** True if an earlier attempt may have been logged before an accepted data loss (D4). */
+  /**
+   * True if an earlier attempt of this write may be in a part of the log that was given up with
+   * `--accept-data-loss` (D4).
+   */
   private mayPrecedeLoss({ firstEpoch }: Operation): boolean {
     const { primary } = this;
     if (firstEpoch >= primary.founded) return false;
@@ -384,7 +424,10 @@ export class Admission implements Gates {
     }
   }
 
-  /** Call after each answer to a beacon. */
+  /**
+   * Call when a replica has answered a beacon (lease renewal). Retries the reads that wait for
+   * that.
+   */
   onBeaconAnswer(): void {
     if (this.isConfirming && this.primary.ready) this.retryWaiting();
   }
@@ -405,7 +448,8 @@ function hasEffect(write: Entry | DedupResult): boolean {
 
 function storesData(operation: Operation): boolean {
   const { kind, ordered, writes } = operation;
-  // An `expire` stores the value again, and granting a lease stores a row.
+  // These two need space although they carry no value: an `expire` stores the old value again, and
+  // a lease is a record.
   if (kind === OperationKind.Expire || ordered?.type === 'grant') return true;
   const puts = ordered ? putsOf(ordered) : writes ? changesOf(operation) : [operation];
   return puts.some(({ value }) => value !== null);

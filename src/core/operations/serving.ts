@@ -50,7 +50,10 @@ export class Serving {
   readonly replaced: ReplacedValues;
   readonly newClients: NewClients;
   readonly waits = new WaitingForCommit();
-  /** Logged requests that are not committed. Retries wait for the same entry (D4). */
+  /**
+   * Requests whose entries are logged but not committed. A retry waits for the entry of its first
+   * attempt (D4).
+   */
   readonly pending = new UncommittedRequests();
 
   constructor(
@@ -80,7 +83,10 @@ export class Serving {
     this.ordered = new OrderedSpaces(new OrderedAccess(primary, this, host), host, bare);
   }
 
-  /** Call when the primary is ready. */
+  /**
+   * Call when the new primary has finished its takeover. Resumes open transactions and parked
+   * operations.
+   */
   begin(): void {
     this.participant.begin();
     this.coordinator.begin();
@@ -153,7 +159,8 @@ export class Serving {
     if (kind === EntryKind.Digest) this.host.integrity.onDigestEntry(this.primary.state, entry);
     this.hashed.onCommitted(entry);
     this.ordered.onCommitted(entry);
-    // Must run before the participant unlocks the keys, which lets the next update take its turn.
+    // Lets the next queued `update` of each written key proceed. This must come before the
+    // participant unlocks the keys, because that retries the queued updates.
     const passed = this.admission.turns.any ? this.endTurns(entry) : null;
     this.participant.onCommitted(entry);
     this.coordinator.onCommitted(entry);
@@ -161,19 +168,24 @@ export class Serving {
       const { request, operation, result } = one;
       if (result === 'written') this.answerWritten(request, operation, entry);
       else if (result === 'again') this.host.requests.slices.route(request, operation);
-      // The entry that the condition was checked against is committed, but may not be the newest
-      // one. Without the lease another primary may have continued from here (D1).
+      // Reports a failed condition, now that the entry that it was checked against is committed.
+      // That is a read and needs the lease, because another primary may have written the key
+      // since (D1).
       else if (this.admission.mayAnswer(request)) this.host.requests.answer(request, result);
       else this.host.requests.route(request, operation);
     }
     if (passed?.length) this.host.parking.retry(this.primary.state.id, passed);
     this.ordered.forget(entry);
     if (this.replaced.onCommitted(entry)) this.host.parking.retry(this.primary.state.id);
-    // Does not wait for a tick, because clients are blocked until the successor logs start.
+    // Logs the End entry of a split or merge now, not with the next tick, because clients are
+    // blocked until the new logs start.
     if (this.primary.isEnding) this.endLog();
   }
 
-  /** Finishes the update turns of the keys that a committed entry wrote, and returns these keys. */
+  /**
+   * Lets the next queued `update` read each key that the committed entry wrote. Returns the keys
+   * for which an update had its turn.
+   */
   private endTurns(entry: Entry): Key[] {
     if (entry.kind === EntryKind.Intent || entry.kind === EntryKind.Forget) return [];
     const intent = entry.kind === EntryKind.Resolve ? this.participant.intentOf(entry) : null;
@@ -217,7 +229,8 @@ export class Serving {
   }
 
   tick(): void {
-    // Runs before leases expire, because a renewal that is parked here arrived in time.
+    // Retries parked operations before clients' leases expire below, because a parked renewal
+    // arrived in time.
     this.admission.tick();
     this.records.expiry.keepPace(() => this.records.sweep());
     this.hashed.clears.tick();
@@ -228,7 +241,10 @@ export class Serving {
     if (this.primary.isEnding) this.endLog();
   }
 
-  /** Returns this log's per-user shares that are nearly exhausted. Some name users by a tag. */
+  /**
+   * Returns the users that have nearly used up their share of this log's deduplication table. Some
+   * are identified by a tag, not by name.
+   */
   nearlyFull(): Usage[] {
     return this.primary.state.dedup.owners.nearlyFull();
   }
@@ -248,7 +264,10 @@ export class Serving {
     return this.primary.state.inDoubt || !this.participant.quiet || !this.coordinator.quiet;
   }
 
-  /** Appends the End entry once all earlier entries are committed. */
+  /**
+   * Closes the log for a split or merge: appends its last entry, End, once all earlier ones are
+   * committed.
+   */
   private endLog(): void {
     const { state, isClosed } = this.primary;
     if (!isClosed || state.ended || state.last > state.commitPoint) return;

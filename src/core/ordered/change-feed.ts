@@ -25,7 +25,7 @@ import { bytesOfChange, changeIn, type Watcher, Watchers } from '../watches/watc
 
 type ChangesRequest = Extract<OrderedRequest, { type: 'changes' }>;
 
-/** Estimated memory of a cached previous version, excluding its keys and values. */
+/** Estimated memory of a cached previous version, excluding its keys and values, bytes. */
 const VERSION_BYTES = 600;
 /** Placeholder for a previous version that is compacted, or does not fit into the answer. */
 const UNKNOWN = { value: null, created: 0, modified: 0, writes: 0, lease: 0 } as const;
@@ -34,7 +34,10 @@ const UNKNOWN = { value: null, created: 0, modified: 0, writes: 0, lease: 0 } as
 export class ChangeFeed {
   private readonly watchers: Watchers;
   private readonly lagging: LaggingWatchers;
-  /** Cache from a recently sent version to the one that it replaced, shared by all watchers. */
+  /**
+   * Cache from a recently sent version of a key to the version that it replaced, shared by all
+   * watchers.
+   */
   private readonly replaced: CachedMap<KeyVersion, KeptVersion>;
 
   constructor(
@@ -62,7 +65,8 @@ export class ChangeFeed {
     const change = deleted === undefined ? listed : { ...listed, deleted };
     this.watchers.onCommitted(prefix, change, (watcher, own) => {
       const { request, space, operation } = watcher;
-      // Without the lease, a newer primary may have committed further changes.
+      // The answer needs the primary's lease, because a newer primary may have committed further
+      // changes.
       if (!this.log.mayAnswer(request)) {
         this.host.requests.route(request, operation);
         return;
@@ -77,7 +81,7 @@ export class ChangeFeed {
     });
   }
 
-  /** Reports progress to watchers that have waited long enough. */
+  /** Answers the long polls whose wait has expired, with their position and no changes. */
   tick(): void {
     const { now } = this.host;
     for (const watcher of [...this.watchers.takeDue(now), ...this.lagging.takeDue(now)]) {
@@ -101,8 +105,8 @@ export class ChangeFeed {
   }
 
   /**
-   * Returns the revision after which a watcher needs the history. That is later than its position
-   * if the compacted transactions are known not to have changed its keys.
+   * Returns the revision after which a watcher needs the history. That is its position, or a later
+   * one if the compacted revisions in between are known not to have changed its keys.
    */
   private startOf(space: Space, { range, after }: ChangesRequest): Revision {
     const { compacted } = this.spaces.rows.stateOf(space, true);
@@ -115,8 +119,8 @@ export class ChangeFeed {
     const state = this.spaces.rows.stateOf(space, true);
     const { revision, gaps } = state;
     const start = this.startOf(space, asked);
-    // A position inside a gap means that the watcher has seen transactions which were lost when the
-    // cluster was restored from a backup.
+    // A restore from a backup skips the revisions that may have been lost. A watcher whose position
+    // is in such a gap has seen transactions that no longer exist.
     const isLost = gaps.some(({ after, end }) => start > after && start < end - 1);
     if (isLost || start < watchableAfter(state)) {
       const oldest = readableFrom(state, start);
@@ -166,7 +170,9 @@ export class ChangeFeed {
     if (!wantsPrevious) return change;
     const { revision, block = 0 } = change;
     if (revision <= this.spaces.rows.stateOf(space, true).compacted) {
-      // A transaction can delete a key and create it again.
+      // The previous values are compacted, so placeholders are sent for the keys that had one. A
+      // key created in this revision may have had one, too: a transaction can delete and recreate
+      // it.
       const replacing = change.versions.filter(({ key, created }) => {
         return created !== revision || this.former.existedBefore(space, { revision, block }, key);
       });
@@ -198,7 +204,8 @@ export class ChangeFeed {
     if (known !== undefined) return known;
     const found = this.former.replacedBy(space, place, newer.key);
     if (found === undefined) return undefined;
-    // A copy, because the value may be a part of a block of the history.
+    // Caches a copy, because the value may be a slice of a larger history block, which it would
+    // keep in memory.
     const kept = new KeptVersion({ ...found, value: found.value && new Uint8Array(found.value) });
     this.replaced.add(newer, kept, VERSION_BYTES + sizeOf([newer, kept]));
     return kept;

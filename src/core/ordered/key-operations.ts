@@ -47,7 +47,8 @@ export class KeyOperations {
     }
     const { lease } = version;
     const ttlMs = lease === 0 ? 0 : this.leases.timeLeft(space, lease);
-    // Peeks again, because `timeLeft` may read the store, which invalidates a peeked value.
+    // Reads the key again, because `peek` does not copy, and `timeLeft` may have reused the value's
+    // memory.
     const valid = lease === 0 ? version : this.spaces.rows.peek(space, key, true)!;
     const value = operation.keysOnly ? NO_BYTES : valid.value;
     const result = Result.read(this.host, space.bucket, value, version.modified);
@@ -76,7 +77,8 @@ export class KeyOperations {
       this.refuse(request, operation, space, current.version);
       return;
     }
-    // A delete of an absent key is logged, too, so that no retry deletes a later value (D4).
+    // Even a delete of an absent key is logged. That records its result, so that a late retry
+    // cannot delete a value that is written later (D4).
     const isSet = operation.kind === OperationKind.Set;
     const value = isSet ? (operation.value ?? NO_BYTES) : null;
     const entry =
@@ -93,14 +95,18 @@ export class KeyOperations {
     log.awaits(entry.sequence, request, operation, 'written');
   }
 
-  /** Resolves `IfMissing`: no condition if the value is lost, otherwise `IfAbsent`. */
+  /**
+   * Returns the condition to check. `IfMissing` becomes no condition if the value is damaged beyond
+   * repair, and `IfAbsent` otherwise.
+   */
   private conditionOf({ condition }: Operation, space: Space, key: Key): ConditionKind {
     if (condition !== ConditionKind.IfMissing) return condition;
     const { rows } = this.spaces;
     const { apartBytes = 0, revision = 0 } = rows.formerOf(space, newestRow(key)) ?? {};
     if (apartBytes === 0) return ConditionKind.IfAbsent;
     if (rows.isLost(space, valueRow(key, revision))) return ConditionKind.None;
-    // Throws if the large value is damaged. The condition alone would not read the value.
+    // Reads the value only to throw if it is damaged. Checking the condition would not read a large
+    // value.
     rows.newest(space, valueRow(key, revision));
     return ConditionKind.IfAbsent;
   }
@@ -123,7 +129,8 @@ export class KeyOperations {
     space: Space,
     { revision, committed: hasChanged }: DedupResult,
   ): Result {
-    // What the write replaced is unknown if the history does not go back that far.
+    // Looks up the version that the write replaced. It is reported as 0 if that revision is
+    // compacted.
     const key = keyWithin(space.prefix, operation.key);
     const before = hasChanged
       ? this.former.at(space, key, revision - 1, undefined, true)

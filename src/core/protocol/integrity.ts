@@ -11,18 +11,29 @@ export class Damage {
   ) {}
 }
 
-/** Means that no repair is needed, so the failed read is retried with the next tick. */
+/**
+ * Stands for damage that needs no repair any more. The failed read is retried with the next tick.
+ */
 export const NO_DAMAGE = new Damage('replaced');
 
 export type OnCompleted = (completion: Completion, damage: Damage) => void;
 
-/** Repair, scrub and the release of copies (D7, M2), as the other parts of a server use them. */
+/**
+ * What the other parts of a server use to report damaged records, and to learn whether a copy of a
+ * bucket may be deleted (D7, M2).
+ */
 export interface Integrity {
   /** Starts the repair for a `DamagedBucket` error. Rethrows all other errors. */
   note(error: unknown): Damage;
-  /** Calls `note` for the errors up to the first whose record is not lost, and returns that one. */
+  /**
+   * Starts repairs for the errors in order, and returns the first damage that can be repaired; null
+   * if all these records are lost.
+   */
   firstRepairable(errors?: readonly DamagedBucket[]): Damage | null;
-  /** Runs work that reads before it writes. Returns its result, or the damage that stopped it. */
+  /**
+   * Runs `work`, and returns its result. If it reads a damaged record, starts the repair and
+   * returns the damage. So `work` must read before it writes.
+   */
   guarded<T>(work: () => T): T | Damage;
   /**
    * Parks the operation until the repair is done, or refuses it if the record is lost. `isLogged`:
@@ -41,17 +52,23 @@ export interface Integrity {
    */
   isLost(key: Key, isHead?: boolean): boolean;
   /**
-   * Persists that this bucket must be read again before other servers may delete their copies. That
-   * read finds any damage that a restart has forgotten (M2).
+   * Durably marks a bucket to be read in full before other servers may delete their copies of it.
+   * That read finds damage again that this server has forgotten in a restart (M2).
    */
   readAgain(storeId: BucketId): void;
-  /** Buckets and causal stores with damage that is not repaired yet. */
+  /**
+   * Buckets with damaged records that are not repaired yet. The causal keys of a bucket have an id
+   * of their own.
+   */
   readonly damaged: readonly BucketId[];
   /** True if no other server needs this server's copy of a bucket or causal store (M2). */
   isReleased(storeId: BucketId): boolean;
-  /** Call when a digest entry of the log was applied. */
+  /**
+   * Call when a Digest entry was applied. At such an entry all replicas hash their records, to
+   * compare them.
+   */
   onDigestEntry(log: DigestedLog, entry: Entry): void;
 }
 
-/** What the scrub needs of a `ReplicaState`. */
+/** What the scrub, which compares the records of replicas, needs of a `ReplicaState`. */
 export type DigestedLog = { buckets: readonly BucketId[]; blurredUpTo: number; isPartial: boolean };

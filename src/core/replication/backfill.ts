@@ -15,19 +15,27 @@ import { LEARNED_AT_ONCE, applyCommitted } from './secondary.js';
 
 /** Pages fetched from one donor (an in-sync replica that serves a copy) before the next is used. */
 const PAGES_IN_TURN = 32;
-/** After this many consecutive failed requests, a pass is split into one pass for each log. */
+/**
+ * After this many consecutive failed requests, a scan that copies several logs is split into one
+ * scan for each log.
+ */
 const MOST_FAILURES = 6;
 /**
- * Limits of a request's size. It grows to at most `most` chunks (8 MiB by default, shared by all
- * passes), as long as its pages arrive within `withinMs`. It is answered in about `pages` pages,
- * each of 1 to `ofPage` chunks.
+ * Limits of a learner's request for records. It grows to at most `most` chunks (8 MiB by default,
+ * shared by all running scans), as long as the answers arrive within `withinMs`. It is answered in
+ * about `pages` pages, each of 1 to `ofPage` chunks.
  */
 const GROWTH = { most: 32, pages: 4, ofPage: 4, withinMs: 100 } as const;
-/** Longest wait for the pages of a request, ms. Committed entries wait in memory meanwhile. */
+/**
+ * Longest wait for the pages of a request, ms. The learner applies no log entries meanwhile, so
+ * they pile up in memory.
+ */
 const MOST_PATIENCE_MS = 10_000;
-/** Received bytes that are flushed to disk together. At twice this amount, the passes pause. */
+/**
+ * Received bytes that are flushed to disk together. With twice as many unflushed, copying pauses.
+ */
 const WRITE_BACK_BYTES = 4 * 1024 * 1024;
-/** Memory of a received record until it is flushed, excluding its key and value. */
+/** Memory of a received record until it is flushed, excluding its key and value, bytes. */
 const RECORD_BYTES = 32;
 
 /** A learner's replica: it is not in sync yet, and catches up. */
@@ -36,13 +44,15 @@ export interface Learning {
   readonly learner: CatchUpReceiver;
 }
 
-/** A request whose last page has not been applied yet. */
+/** A learner's request for pages of records, whose last page has not been applied yet. */
 interface Pending {
   readonly id: number;
   readonly donor: Ordinal;
   readonly sentMs: number;
   readonly positions: readonly CopyPosition[];
-  /** Number of hashes in the request. */
+  /**
+   * Number of hashes of local records in the request. The donor omits the records that match them.
+   */
   readonly hashes: number;
   /** Pages that arrived out of order, by their start key. */
   readonly ahead: Map<Key, CopyPage>;
@@ -50,32 +60,42 @@ interface Pending {
   left: number;
 }
 
-/** One scan in key order that copies several logs with the same pool, replicas and cursor. */
+/**
+ * One scan in key order that copies the records of several logs. They have the same replicas, the
+ * same pool of buckets, and the same cursor (the key up to which they are copied).
+ */
 class Pass {
-  /** `ReplicaState.life` of each log. A later snapshot changes it, which aborts the pass. */
+  /**
+   * For each log, the id of the snapshot transfer that its copy began with. A later snapshot
+   * changes it, which aborts this scan.
+   */
   readonly lives: readonly number[];
   readonly byBucket = new Map<BucketId, ReplicaState>();
   /**
    * Keys and hashes of the local records from the cursor up to `end`; null until they are read.
-   * Entries may have changed them since, which at worst makes a donor send a record needlessly.
+   * They are sent so that the donor replica omits equal records. If log entries have changed them
+   * since, it at worst sends a record needlessly.
    */
   own: { keys: Key[]; hashes: number[]; readonly end: Key } | null = null;
   pending: Pending | null = null;
   /**
-   * The end key of the last page, and the records that were damaged on its donor. Null once the
-   * cursor has moved to that key.
+   * The end key of the last page, and those of its records that were damaged on the sender. Null
+   * once the copy's cursor has moved to that key.
    */
   reached: { readonly end: Key; damage: readonly DamagedBucket[] } | null = null;
   waitsForDisk = false;
-  /** Round-robin index of the current donor. */
+  /** Round-robin index of the donor, the in-sync replica from which pages are requested. */
   turn = 0;
   pages = 0;
   failures = 0;
   /** No request is sent before this time, monotonic ms. */
   retryMs = -Infinity;
-  /** Timeout for a page, ms, if it exceeds `resendMs`. */
+  /**
+   * Timeout for a page, ms, adapted to the observed delay. The setting `resendMs` is its lower
+   * bound.
+   */
   patienceMs = 0;
-  /** Factor for the size of the next request. */
+  /** Size of the next request, in chunks. It grows while pages arrive quickly. */
   growth = 1;
 
   constructor(
@@ -88,7 +108,7 @@ class Pass {
     for (const { state } of parts) for (const one of state.buckets) this.byBucket.set(one, state);
   }
 
-  /** Factor for the size of the next page. */
+  /** Size of the next page, in chunks. */
   get pageGrowth(): number {
     return Math.max(1, Math.min(GROWTH.ofPage, this.growth / GROWTH.pages));
   }
@@ -116,7 +136,9 @@ class Pass {
  */
 export class Backfill {
   private readonly passes = new Set<Pass>();
-  /** Since when partial copies have waited for other logs to share a pass with, monotonic ms. */
+  /**
+   * Since when logs have waited to be copied, so that more logs can share their scan, monotonic ms.
+   */
   private gatheredMs = Infinity;
   private unwrittenBytes = 0;
   private isWriting = false;
@@ -154,7 +176,8 @@ export class Backfill {
     if (this.lacksSpace(pass)) return this.release(pass);
     const { pending, first } = pass;
     const { ahead } = pending;
-    // A resent request is answered twice, perhaps with other bounds, so match pages by start key.
+    // A resent request is answered twice, perhaps with different page boundaries. So a page is
+    // applied only if it starts exactly at the cursor.
     const isDue = page.start === first.cursor;
     if (isDue || (page.start > first.cursor! && ahead.size + 1 < pending.left)) {
       ahead.set(page.start, page);
@@ -167,9 +190,10 @@ export class Backfill {
     this.advanceAll();
   }
 
-  /** Handles the page that begins at the cursor. */
+  /** Validates and applies the page that starts where the copy has got to. */
   private take(pass: Pass, pending: Pending, received: CopyPage): void {
-    // Earlier pages have covered the first hashes.
+    // `matches` has a flag for each hash in the request. Skips those that earlier pages have
+    // covered.
     const matches = received.matches.subarray(pending.hashes - pass.own!.keys.length);
     const page = { ...received, matches };
     const tookMs = this.host.now - pending.sentMs;
@@ -186,7 +210,10 @@ export class Backfill {
     this.moveCursor(pass);
   }
 
-  /** Starts passes for the partial copies that have none. */
+  /**
+   * Starts scans (passes) for the incomplete copies that have none. Logs with the same replicas and
+   * cursor share one.
+   */
   private gather(): void {
     const { now, settings } = this.host;
     const taken = new Set(Array.from(this.passes).flatMap(({ parts }) => parts));
@@ -202,7 +229,9 @@ export class Backfill {
     for (const parts of groups.values()) this.passes.add(new Pass(parts, this.draw()));
   }
 
-  /** Returns a grouping key that is equal for logs that one donor can read together. */
+  /**
+   * Returns a grouping key that is equal for logs that can be copied from one replica in one scan.
+   */
   private sourceOf(state: ReplicaState): string {
     const row = this.rowOf(state);
     const kind = `${this.isMove(state)}/${isNewTo(row, this.host.self)}`;
@@ -210,8 +239,9 @@ export class Backfill {
   }
 
   /**
-   * Returns false, and aborts the pass, if it no longer matches its logs. It must be aborted: the
-   * caller skips a step, so the pass could not resume if a later view made the logs match again.
+   * Returns true if the scan is still valid: this server still learns all its logs, none got a new
+   * snapshot, and they still share their replicas. Otherwise ends the scan for good, because the
+   * caller then drops the page or completion that it would need to continue.
    */
   private continues(pass: Pass): boolean {
     if (!this.passes.has(pass)) return false;
@@ -236,15 +266,17 @@ export class Backfill {
       if (pass.own === null) this.readOwn(pass);
       else if (!this.request(pass)) continue;
       running += 1;
-      // Passes take turns, so that one that keeps failing does not hold up the others.
+      // Moves the scan to the back of the queue, so that one that keeps failing does not hold up
+      // the others.
       this.passes.delete(pass);
       this.passes.add(pass);
     }
   }
 
   /**
-   * True if the disk is nearly full and the copy is new. It then pauses and drops the pages in
-   * flight, to leave the remaining space to clients (M4).
+   * True if the disk is nearly full and a rebalance has newly assigned these logs to this server.
+   * The copy then pauses and drops the pages in flight, to leave the remaining space to
+   * clients (M4).
    */
   private lacksSpace(pass: Pass): boolean {
     return this.host.diskSpace.isTight && isNewTo(this.rowOf(pass.first), this.host.self);
@@ -267,7 +299,10 @@ export class Backfill {
     host.outbox.scan(token, { buckets: Array.from(pass.byBucket.keys()), ...range, ...limits });
   }
 
-  /** Requests the next pages. False without a donor, or until committed entries are applied. */
+  /**
+   * Requests the next pages of records. Returns false if no in-sync replica is up, or if committed
+   * entries must be applied first.
+   */
   private request(pass: Pass): boolean {
     const { host } = this;
     const states = pass.parts.map(({ state }) => state);
@@ -306,7 +341,10 @@ export class Backfill {
     return { bytes, totalBytes: Math.round(Math.min(shared, allowed)) };
   }
 
-  /** The in-sync replicas that are up. The primary comes last, because it has the most work. */
+  /**
+   * Returns the replicas to copy from: those in sync and up. The primary comes last, because it has
+   * the most work.
+   */
   private donorsOf(pass: Pass): Ordinal[] {
     return this.rowOf(pass.first)
       .replicas.filter((server) => isUp(this.host.view, server))
@@ -318,7 +356,10 @@ export class Backfill {
     return parts.every(({ state }, at) => state.commitPoint === pending!.positions[at]!.sequence);
   }
 
-  /** True if the page fits the request, and leaves as many records as the donor counted (V4). */
+  /**
+   * True if the page lies within the requested range, and applying it leaves as many records there
+   * as its sender has (V4).
+   */
   private isWhole(pass: Pass, page: CopyPage): boolean {
     const { own, first, byBucket } = pass;
     const { end, records, matches, total } = page;
@@ -327,11 +368,12 @@ export class Backfill {
     const kept = own!.keys.filter((key, at) => matches[at] === 1 && isBefore(key, end));
     const isWanted = (key: Key): boolean =>
       key >= start && isBefore(key, end) && byBucket.has(first.bucketInPool(key));
-    // A record with a corrupt key is missing under its real key, which another donor may have.
+    // A damaged record outside the range has a corrupt key, so the page lacks it under its real
+    // key. Rejects the page if another replica can be asked.
     if (page.damaged.some(({ key }) => !isWanted(key)) && this.donorsOf(pass).length > 1)
       return false;
-    // Before a damage mark replaces a local record, try the other donors. One may have the record,
-    // or a fingerprint that proves the local one intact.
+    // The page would replace a local record by a marker for a damaged one, so try the other
+    // replicas first. One may have the record, or a checksum that proves the local one intact.
     const wouldReplace = (mark: StoredRecord): boolean =>
       own!.keys.includes(mark.key) && !this.hasOwn(pass, mark);
     if (pass.failures < this.donorsOf(pass).length - 1 && page.damaged.some(wouldReplace)) {
@@ -340,7 +382,10 @@ export class Backfill {
     return kept.length + records.length === total && records.every(({ key }) => isWanted(key));
   }
 
-  /** True if the record that is damaged on the donor is intact here. */
+  /**
+   * True if this server has an intact copy of a record that is damaged on the replica that it
+   * copies from.
+   */
   private hasOwn({ first }: Pass, mark: StoredRecord): boolean {
     return hasWritten(this.host.store, first.bucketInPool(mark.key), mark.key, fingerprintIn(mark));
   }
@@ -366,7 +411,8 @@ export class Backfill {
     for (const mark of damaged) {
       const { key } = mark;
       const bucket = first.bucketInPool(key);
-      // A key outside this page or these buckets is itself corrupt, and is ignored.
+      // Ignores a damaged record whose key is outside this page or these buckets, because the key
+      // itself is corrupt.
       if (!byBucket.has(bucket) || key < first.cursor! || !isBefore(key, end)) continue;
       gone.delete(key);
       if (this.hasOwn(pass, mark)) continue;
@@ -386,7 +432,8 @@ export class Backfill {
     if (end === own.end) pass.own = null;
     for (const { state, learner } of pass.parts) {
       learner.pages += 1;
-      // Persisted now, so that a crash does not lose the count since the last checkpoint (V4).
+      // Persists the count of received records now, because a crash would otherwise reset it to the
+      // last checkpoint (V4).
       if (bytes > 0) outbox.persist({ type: 'received', log: state.id, ...state.received });
     }
     pass.failures = 0;
@@ -399,7 +446,10 @@ export class Backfill {
     this.writeBack();
   }
 
-  /** Moves the cursor to the end of the last page, unless its records are being repaired. */
+  /**
+   * Advances the cursor (the key up to which the copy is complete) to the end of the last page,
+   * unless records of that page are still being repaired.
+   */
   private moveCursor(pass: Pass): void {
     const { reached } = pass;
     if (reached === null) return;
@@ -408,7 +458,8 @@ export class Backfill {
     if (reached.damage.length > 0) return;
     pass.reached = null;
     for (const { state } of pass.parts) {
-      // The next checkpoint stores the cursor after the records.
+      // The cursor is not persisted here. The next checkpoint stores it, after it has flushed the
+      // records.
       if (reached.end !== '') state.cursor = reached.end;
       state.dirty = true;
     }
@@ -428,7 +479,10 @@ export class Backfill {
     host.outbox.writeBack(token);
   }
 
-  /** Marks the copies as complete once their records are flushed, as no log could replay them. */
+  /**
+   * Marks the copies as complete, but only after their records are flushed, because copied records
+   * are not in the write-ahead log.
+   */
   private finish(pass: Pass): void {
     const { host } = this;
     pass.waitsForDisk = true;
@@ -445,7 +499,10 @@ export class Backfill {
     host.outbox.writeBack(token);
   }
 
-  /** Switches to the next donor, and backs off when all donors have failed. */
+  /**
+   * Handles a failed request: switches to the next replica to copy from, and backs off when all
+   * have failed.
+   */
   private fail(pass: Pass): void {
     const { now, settings } = this.host;
     this.release(pass);

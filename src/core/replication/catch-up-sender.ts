@@ -22,7 +22,10 @@ import { isUp, movesWait } from '../view/view.js';
 /** Commits start to wait for a learner once it is within this many entries of the log's end. */
 const NEAR_ENTRIES = 256;
 const LOG_READ_BYTES = 1024 * 1024;
-/** The log is read for a learner only while fewer bytes than this are unacknowledged. */
+/**
+ * More of the log is read from disk for a learner only while it has fewer unacknowledged bytes than
+ * this.
+ */
 const LOG_AHEAD_BYTES = 2 * LOG_READ_BYTES;
 const CHUNK_ATTEMPTS = 5;
 /**
@@ -31,7 +34,10 @@ const CHUNK_ATTEMPTS = 5;
  */
 const CHUNK_PATIENCE = 4;
 const PROBE_DOUBLINGS = 4;
-/** A learner is probed again after this multiple of `resendMs` without a report of progress. */
+/**
+ * The primary asks a learner for its state again after this multiple of `resendMs` without a report
+ * of progress.
+ */
 const PROGRESS_PATIENCE = 16;
 
 /** The parts of `Primary` that the catch-up uses. */
@@ -45,9 +51,12 @@ interface FollowerSender {
   readonly serving: LogOperations;
   /** Sends entries that follow the last ones sent to the follower. */
   sendEntries(follower: FollowerProgress, run: EntryRun | null, settle: boolean): void;
-  /** Sends what the follower has not been sent, as far as its window allows. */
+  /**
+   * Sends the follower the entries that it has not been sent, as far as its flow-control window
+   * allows.
+   */
   sendPrepared(follower: FollowerProgress): void;
-  /** Commits what every counted replica has made durable. */
+  /** Commits the entries that are durable on all replicas that commits wait for. */
   tryCommit(): void;
 }
 
@@ -60,7 +69,10 @@ interface FollowerSender {
  * entry can be committed without a replica that the view leader may already rely on.
  */
 export class CatchUpSender {
-  /** For each log read in progress, the first entries that were committed since it started. */
+  /**
+   * For each disk read of the log in progress, the first entries that were committed since it
+   * started. They are sent after its result.
+   */
   private readonly tails = new Set<{ readonly entries: Entry[]; bytes: number }>();
 
   constructor(
@@ -68,7 +80,10 @@ export class CatchUpSender {
     private readonly host: LogHostWith<'peers' | 'causal' | 'throttle' | 'lease'>,
   ) {}
 
-  /** Sends a probe to the learner if a transfer permit is free. Otherwise a later tick does. */
+  /**
+   * Starts a catch-up by asking the learner what it holds. If too many catch-ups are running, a
+   * later tick does that.
+   */
   probe(follower: FollowerProgress): void {
     const { host, primary } = this;
     assert(follower.learner, 'only a learner is probed');
@@ -77,12 +92,13 @@ export class CatchUpSender {
     follower.match = 0;
     follower.isComplete = false;
     follower.sentMs = -Infinity;
-    // A learner that is down gets no permit, because it would block other transfers.
+    // A learner that is down must not take one of the limited catch-up slots (permits), which
+    // others need.
     if (!isUp(host.view, follower.ordinal) || this.snapshotWaits(follower)) return;
     follower.needsSpace &&= host.diskSpace.isClosed(follower.ordinal);
     if (primary.isEnding || follower.needsSpace) return;
     follower.permit = host.throttle.begin();
-    // A counted learner proceeds without a permit, because commits wait for it.
+    // A learner that commits already wait for (`counted`) is caught up even if no slot is free.
     if (!follower.permit && !follower.counted) return;
     follower.needsSnapshot = false;
     follower.probes += 1;
@@ -96,7 +112,7 @@ export class CatchUpSender {
 
   /**
    * True if the learner's disk has space for the entries, which the caller then sends. Always true
-   * for a counted learner, because writes are refused when its disk is full.
+   * if commits wait for the learner, because writes are then refused when its disk is full.
    */
   fits({ counted, ordinal }: FollowerProgress, run: EntryRun): boolean {
     const { diskSpace } = this.host;
@@ -118,15 +134,18 @@ export class CatchUpSender {
     const { state } = this.primary;
     const { commitPoint } = state;
     follower.copyMs = this.host.now;
-    // A learner that lacks committed entries cannot have been proposed. Commits stop waiting for
-    // it, because they would stall while its snapshot waits for the view leader (V3).
+    // After its restart, a primary assumes that it may have proposed each learner for admission,
+    // and makes commits wait for it. One that lacks committed entries cannot have been proposed.
+    // Commits stop waiting for it, or they would stall while its snapshot waits for the view
+    // leader (V3).
     const isBehind = message.last < commitPoint || message.last === 0;
     if (isBehind && follower.mayBeProposed && follower.proposedMs === -Infinity) {
       follower.mayBeProposed = false;
       follower.counted = false;
       this.primary.tryCommit();
     }
-    // After a recovery from an old disk, the learner may have committed entries that were lost.
+    // The learner's log may diverge: if the replicas were recovered from an old disk, it may have
+    // committed entries that they have lost.
     const differs =
       message.commitPoint >= commitPoint &&
       state.ballotAt(message.commitPoint) !== message.commitBallot;
@@ -150,7 +169,8 @@ export class CatchUpSender {
     if (follower.mode === 'replicate') {
       if (follower.next > primary.state.commitPoint) return;
       assert(follower.learner, 'a secondary was sent every committed entry');
-      // Entries were committed without this follower, because it was not counted.
+      // Commits did not wait for this learner and have overtaken it, so it needs entries from the
+      // log on disk.
       follower.mode = 'log';
     }
     if (follower.mode !== 'log' || follower.reading) return;
@@ -160,7 +180,8 @@ export class CatchUpSender {
       follower.probes = 0;
       this.freePermit(follower);
       primary.sendPrepared(follower);
-      // A commit may wait only for entries that the follower already has.
+      // The learner may already have all entries that a commit waits for, and then no further
+      // acknowledgement would trigger it.
       primary.tryCommit();
       return;
     }
@@ -171,9 +192,9 @@ export class CatchUpSender {
   }
 
   /**
-   * Call before entries up to `end` are committed and dropped from memory. Keeps them for the log
-   * reads in progress; otherwise a learner would never catch up with a log that commits during
-   * each.
+   * Call before entries up to `end` are committed and dropped from memory. Keeps them for the disk
+   * reads in progress. Otherwise a learner would need another read for what was committed during
+   * each read, and would never catch up with a busy log.
    */
   beforeCommit(end: Sequence): void {
     if (this.tails.size === 0) return;
@@ -228,13 +249,15 @@ export class CatchUpSender {
     if (!primary.ready || primary.isEnding) return;
     for (const follower of primary.followers.values()) {
       if (!follower.learner || follower.mode !== 'replicate' || !follower.isComplete) continue;
-      // It must be up in this view, because a restarted primary counts only such learners again.
+      // Only a learner that is up in this view is proposed, because after a restart the primary
+      // makes commits wait only for those.
       if (!isUp(host.view, follower.ordinal)) continue;
       if (!follower.counted) {
         if (this.wouldEndWrites(follower) || this.isOnProbation(follower)) continue;
         if (this.moveWaits(follower.ordinal)) continue;
-        // A learner with a long round trip always trails a busy log, so it also qualifies once it
-        // has acknowledged its backlog.
+        // A learner qualifies when it is near the log's end. One with a long round trip never is,
+        // so it also qualifies once it has all entries from before it began to receive the live
+        // log.
         const hasBacklog = follower.match < follower.liveFrom;
         if (hasBacklog && state.last - follower.match > NEAR_ENTRIES) continue;
         follower.counted = true;
@@ -246,7 +269,8 @@ export class CatchUpSender {
       assert(state.proposedIn === primary.epoch, 'a proposal follows a committed Propose entry');
       follower.proposedMs = host.now;
       const { ordinal, causalSent, copy } = follower;
-      // Sent and taken are equal: the learner checked its count against the donor's for each page.
+      // Reports one count as both sent and received, because the learner has checked each page
+      // against its sender's count.
       const records = copy!.records + causalSent.records;
       const { epoch } = primary;
       host.outbox.toLeader(
@@ -274,8 +298,9 @@ export class CatchUpSender {
   }
 
   /**
-   * Logs a Propose entry and returns true once it is committed. From that entry a restarted primary
-   * learns that learners may have been proposed.
+   * Returns true if learners may be proposed for admission in this epoch. That needs a committed
+   * Propose entry, which this logs if there is none. It shows a restarted primary that proposals
+   * may be in flight.
    */
   private mayPropose(): boolean {
     const { state, epoch, serving } = this.primary;
@@ -297,7 +322,10 @@ export class CatchUpSender {
     this.propose();
   }
 
-  /** True if waiting for the learner, whose disk is full, would needlessly stop writes. */
+  /**
+   * True if the learner's disk is full and the log has enough replicas without it. Admitting it
+   * would needlessly stop writes.
+   */
   private wouldEndWrites({ ordinal }: FollowerProgress): boolean {
     const { diskSpace, view } = this.host;
     if (!diskSpace.isFull(ordinal)) return false;
@@ -305,20 +333,28 @@ export class CatchUpSender {
     return row !== undefined && row.replicas.length >= view.parameters.minInSync;
   }
 
-  /** True when the learner is slow, and the log does not need it (H2). */
+  /**
+   * True if the learner is marked as slow, and the log has enough other replicas for writes (H2).
+   */
   private isOnProbation({ ordinal }: FollowerProgress): boolean {
     const { view } = this.host;
     const row = rowOf(view, this.primary.state.id);
     return row !== undefined && isHeldBack(view, row, ordinal);
   }
 
-  /** Probes a learner that may have dropped its copy, which an idle log would not notice. */
+  /**
+   * Asks a silent learner for its state again. It may have dropped its copy, which a log without
+   * writes would not notice.
+   */
   private watchCopy(follower: FollowerProgress): void {
     const { now, settings } = this.host;
     if (now - follower.copyMs >= PROGRESS_PATIENCE * settings.resendMs) this.probe(follower);
   }
 
-  /** True when the learner needs a snapshot, and could not fetch the records now. */
+  /**
+   * True if the learner needs a snapshot, but could not copy the records now, because its disk is
+   * full or moves are on hold.
+   */
   private snapshotWaits({ needsSnapshot, counted, ordinal }: FollowerProgress): boolean {
     return (
       needsSnapshot && !counted && (this.host.diskSpace.isFull(ordinal) || this.moveWaits(ordinal))
@@ -331,9 +367,9 @@ export class CatchUpSender {
   }
 
   /**
-   * Probes an unresponsive learner again with exponential backoff, and frees its permit meanwhile.
-   * Only progress resets the backoff. Each probe invalidates the previous answer's transfer number,
-   * so a learner that answers more slowly than the interval would never accept a snapshot.
+   * Asks an unresponsive learner for its state again, and frees its catch-up slot meanwhile. Each
+   * probe invalidates the answer to the previous one, so at a fixed interval a slow learner would
+   * never get its snapshot. The interval therefore doubles, and only progress resets it.
    */
   private probeAgain(follower: FollowerProgress): void {
     this.freePermit(follower);
@@ -351,7 +387,8 @@ export class CatchUpSender {
   private retryLog(follower: FollowerProgress): void {
     const { now, settings } = this.host;
     if (follower.match + 1 >= follower.next) this.advance(follower);
-    // The entries may have been lost. Probing again is always safe.
+    // The acknowledgement is overdue, so the entries may have been lost. Restarting the catch-up is
+    // always safe.
     else if (now - follower.sentMs >= CHUNK_PATIENCE * settings.resendMs) this.probe(follower);
   }
 
@@ -377,7 +414,8 @@ export class CatchUpSender {
       }
       if (isUnchecked || entries === null) {
         const { snapshotUnder } = follower;
-        // A transfer number is valid for one snapshot. A probe gets a new one from the learner.
+        // The learner needs a snapshot. Each snapshot needs an unused transfer number from the
+        // learner; if there is none, a probe gets one.
         if (snapshotUnder === 0) this.probe(follower);
         else this.beginSnapshot(follower, snapshotUnder);
         return;
@@ -393,7 +431,10 @@ export class CatchUpSender {
     else host.outbox.readLog(token, primary.state.id, next, LOG_READ_BYTES);
   }
 
-  /** Returns false if the learner's disk has no space. The catch-up then waits for free space. */
+  /**
+   * Sends committed entries to a learner. Returns false if its disk has no space for them; the
+   * catch-up then waits for free space.
+   */
   private sendCommitted(follower: FollowerProgress, entries: Entry[]): boolean {
     const run = EntryRun.of(entries);
     const fits = this.fits(follower, run);
@@ -434,8 +475,9 @@ export class CatchUpSender {
   }
 
   /**
-   * Requests a new bucket epoch before a snapshot discards a copy that the view leader may rely on.
-   * The new view either shows that the learner was admitted, or invalidates all earlier proposals.
+   * Call instead of sending a snapshot to a learner that may have been proposed for admission,
+   * because the snapshot would discard its copy. Requests a new epoch for the log. That view either
+   * shows the learner as admitted, or invalidates all earlier proposals.
    */
   private renew(follower: FollowerProgress): void {
     const { host, primary } = this;

@@ -35,13 +35,19 @@ const MESSAGE_ENTRIES = 1024;
 const MESSAGE_BYTES = 1024 * 1024;
 const RESEND_CAP_MS = 2000;
 /**
- * Interval of entries that only record the log's clock, ms. The clock loses at most this much time
- * when all replicas stop.
+ * Interval of empty entries that record the log's clock, by which clients' leases expire, ms. When
+ * all replicas stop, that clock falls back by at most this much.
  */
 const TIME_EVERY_MS = 5000;
-/** A gap reported within this time after a rewind, ms, is ignored: an older message caused it. */
+/**
+ * After resending entries to a follower, its reports of missing entries are ignored for this time,
+ * ms, because older messages caused them.
+ */
 const GAP_PAUSE_MS = 20;
-/** Writes resume after this time if the view leader has not taken a down replica out (V3). */
+/**
+ * Writes pause when too few replicas are up. They resume after this time, ms, if the view leader
+ * has not removed the down ones from the set (V3).
+ */
 const SHRINK_WAIT_MS = 3 * SETTLE_MS;
 
 /**
@@ -56,20 +62,34 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   readonly catchUp: CatchUpSender;
   /** Last entry that is durable on this server. */
   private durable: Sequence;
-  /** Operations are served only after this entry is committed. */
+  /**
+   * After a change of the ballot (like a Raft term), operations are served only once this entry is
+   * committed.
+   */
   private settleThrough: Sequence;
-  /** Last entry of earlier primaries, which may have acknowledged everything up to it. */
+  /**
+   * Last entry inherited from earlier primaries. They may have acknowledged every write up to it to
+   * clients.
+   */
   private inherited: LogEnd;
   private takeover: TakeoverWait | null;
-  /** Last entry that was given to the outbox. */
+  /** Last entry that was handed to the write-ahead log. It may not be durable yet. */
   private persisted: Sequence;
-  /** Runs (batches of entries) given to the outbox in this flush. The followers share them. */
+  /**
+   * Batches of entries that the current `flush` has persisted. The same objects are sent to all
+   * followers.
+   */
   private fresh: readonly EntryRun[] = [];
-  /** Last entry for which a `logged` notification was requested. */
+  /** Last entry for which this primary has asked to be notified when it is durable. */
   private logged: Sequence;
-  /** Bucket epoch in which this server may have proposed learners before its restart, or 0. */
+  /**
+   * The log's epoch, if this server may have proposed learners for admission in it before a
+   * restart; otherwise 0.
+   */
   private readonly resumedEpoch: Epoch;
-  /** The entry whose commit is being timed, or 0, and when it was logged. */
+  /**
+   * Samples the commit latency: the entry being timed, or 0, and when it was logged, monotonic ms.
+   */
   private timed: Sequence = 0;
   private timedMs = 0;
   /**
@@ -77,11 +97,14 @@ export class Primary<Operations extends LogOperations = LogOperations> {
    * null while there are enough.
    */
   private shrinkingMs: number | null = null;
-  /** The newest run of entries that only record the clock, and its last sequence. For `seal`. */
+  /**
+   * The newest consecutive entries that carry no data, and the sequence of the last. A clean stop
+   * reports them, so that a replica that lacks only these can resume the log.
+   */
   private lastEmpties: Pick<Seal, 'last' | 'empties'> = { last: 0, empties: [] };
   private begun = false;
   private isOver = false;
-  /** True while this primary receives ticks. `Replicas` sets it. */
+  /** True while this primary receives ticks, which idle ones skip. `Replicas` sets it. */
   awake = false;
   /** True while commits are paused for a backup's snapshot. `LogSnapshots` sets it. */
   isPaused = false;
@@ -134,7 +157,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
 
   /**
    * The latest time at which this server was provably still the primary, or -Infinity. Every
-   * counted replica has answered a beacon sent at or after this time, in a view no newer than ours.
+   * replica that commits wait for has answered a beacon (lease renewal) sent at or after this time,
+   * in a view no newer than ours.
    */
   get confirmedMs(): number {
     if (!this.begun) return -Infinity;
@@ -161,7 +185,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.row.replicas.length >= this.row.floor;
   }
 
-  /** The reason why writes are refused because a counted replica's disk is full, or ''. */
+  /**
+   * Why writes are refused, if the disk of a replica that commits wait for is full; otherwise ''.
+   */
   get lackOfSpace(): string {
     const { diskSpace, self } = this.host;
     if (!diskSpace.isAnyFull) return '';
@@ -181,8 +207,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * True while the replica set is about to fall below its floor, and the replicas' logs may still
-   * differ. No write is logged meanwhile, so a replica that stops cleanly has a complete copy.
+   * True while too few replicas for writes are up, and their logs may still differ. No write is
+   * logged meanwhile, so that a replica that is stopping cleanly can leave with a complete copy.
    */
   get isSettling(): boolean {
     if (!this.isShrinkingWithin(SETTLE_MS)) return false;
@@ -195,7 +221,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.shrinkingMs !== null && this.host.now - this.shrinkingMs < ms;
   }
 
-  /** Returns the seal, which records the log's last entry. The caller must then step down. */
+  /**
+   * Returns the seal: the position of the log's last entry at a clean stop, which later proves that
+   * a copy is complete. The caller must then step down.
+   */
   seal(mates: readonly Ordinal[]): Seal {
     assert(this.begun, 'a log is sealed only when no former primary can hold a lease');
     const { id: log, last, newestBallot: ballot } = this.state;
@@ -223,19 +252,20 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.row.epoch;
   }
 
-  /** See `LogRow.founded`. */
+  /** Epoch in which this log last lost data through `--accept-data-loss`; 0 if it never did. */
   get founded(): Epoch {
     return this.row.founded;
   }
 
-  /** Current clock of the log, in whole ms. */
+  /** The log's own clock, in whole ms. Entries carry it, so it continues on the next primary. */
   get clockMs(): number {
     return this.state.clock.at(this.host.now);
   }
 
   /**
-   * Adopts a view. A new bucket epoch brings a new ballot. `takeover` is set if views were skipped,
-   * because another server may have been primary in between (V2).
+   * Adopts the log's entry in a new view. If its epoch has changed, the primary takes a new ballot
+   * (like a Raft term). `takeover` is set if views were skipped: another server may have been
+   * primary in between, and its lease must expire first (V2).
    */
   update(row: LogRow, incarnation: number, takeover: TakeoverWait | null): void {
     const before = this.row;
@@ -261,7 +291,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** Steps down, because another server is the primary or this one left the replica set. */
   end(): void {
     this.persistAppended();
-    // A learner can continue in the successor logs only if it knows that End is committed.
+    // After a split or merge, sends learners the commit point. They can continue in the new logs
+    // only if they know that this log's End entry is committed.
     for (const one of this.live) if (one.learner && this.state.hasEnded) this.sendCommit(one);
     this.isOver = true;
     this.begun = false;
@@ -287,7 +318,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return state.last;
   }
 
-  /** Call after each view, even if this log's row has not changed. */
+  /**
+   * Call after each view, even if this log's replica set is unchanged, because a replica may be
+   * down now.
+   */
   onView(): void {
     const { view, now } = this.host;
     const isShrinking = fallsBelowFloor(this.row, (server) => isUp(view, server));
@@ -295,13 +329,16 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.raiseVersion();
   }
 
-  /** Skips the versions that a lost log or a backed-up cluster may have assigned (D6, B1). */
+  /**
+   * Raises the log's version above all that may have been assigned before a data loss or a restore
+   * from a backup (D6, B1).
+   */
   private raiseVersion(): void {
     const { versionFloor = 0 } = this.host.view.parameters;
     if (this.state.version < versionFloor) this.logTime(versionFloor);
   }
 
-  /** Logs an entry that only carries the clock. */
+  /** Logs an entry without data, which records only the log's clock and `version`. */
   logTime(version = this.state.version): void {
     const { state } = this;
     if (state.ended) return;
@@ -313,9 +350,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * Logs the clock, unless a recent entry has it. Call while leases are waiting to expire. With too
-   * few replicas no lease expires, and the entry would make the stopped replicas' copies
-   * incomplete.
+   * Logs the log's clock, unless a recent entry has it. Call while clients' leases exist, which
+   * expire by that clock. Skipped with too few replicas: no lease expires then, and the entry would
+   * make the stopped replicas' copies incomplete.
    */
   keepTime(): void {
     if (this.writable && this.clockMs - this.state.clockMs >= TIME_EVERY_MS) this.logTime();
@@ -331,7 +368,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.host.replicas.markDirty(this);
   }
 
-  /** Gives the entries appended since the last call to the outbox. */
+  /**
+   * Hands the entries appended since the last call to the write-ahead log, and returns them in
+   * batches.
+   */
   private persistAppended(): EntryRun[] {
     const { state, host } = this;
     const runs: EntryRun[] = [];
@@ -345,7 +385,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return runs;
   }
 
-  /** Finishes a batch: persists new entries, sends them, and requests a `logged` notification. */
+  /**
+   * Finishes a batch of inputs: persists the new entries, sends them to the followers, and asks to
+   * be notified when they are durable.
+   */
   flush(): void {
     this.fresh = this.persistAppended();
     assert(this.persisted === this.state.last, 'a primary never cuts its own log');
@@ -367,8 +410,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const follower = this.followers.get(from);
     if (follower === undefined || message.ballot !== this.ballot) return;
     if (follower.mode !== 'replicate' && follower.mode !== 'log') return;
-    // The follower may hold entries that this process has not sent. While entries are read from the
-    // log for it, only those before `next` count.
+    // Counts an acknowledgement only for entries that this process has sent, because the follower
+    // may also hold others. During a catch-up from disk, those are the entries before `next`.
     const most = follower.mode === 'replicate' ? follower.sentUpTo : follower.next - 1;
     const upTo = Math.min(message.upTo, most);
     if (message.commitPoint > follower.applied) follower.applied = message.commitPoint;
@@ -389,10 +432,12 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     switch (message.reason) {
       case RefusedBecause.Stale:
       case RefusedBecause.Ended:
-        // Either our view is stale and beacons bring the newer one, or we are about to step down.
+        // Nothing to do: either the follower has a newer view, which it will send us, or the log
+        // was split or merged and this primary is about to step down.
         return;
       case RefusedBecause.Behind:
-        // The follower keeps the message until it has adopted the view.
+        // The follower has an older view. It buffers our message until it has adopted ours, so
+        // nothing is resent.
         this.host.peers.shareView(from);
         return;
       case RefusedBecause.Gap:
@@ -401,10 +446,13 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     }
   }
 
-  /** Resends the entries after `have`, which were lost. A secondary lacks no committed entry. */
+  /**
+   * Resends the entries after `have`, which the follower reports as missing. Only a learner can
+   * lack committed ones.
+   */
   private onGap(follower: FollowerProgress, have: Sequence): void {
     if (follower.mode !== 'replicate' && follower.mode !== 'log') return;
-    // The follower refuses every message after a lost one, so one rewind covers all refusals.
+    // The follower refuses every message after a lost one, so one resend covers all these refusals.
     const { now } = this.host;
     if (now - follower.rewoundMs < GAP_PAUSE_MS) return;
     follower.rewoundMs = now;
@@ -418,7 +466,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.sendPrepared(follower);
   }
 
-  /** Handles the log check of a restarted server. Its disk may lack acknowledged entries. */
+  /**
+   * Answers a restarted follower that asks for the end of the log. Its earlier acknowledgements are
+   * discarded, because its disk may have lost those entries.
+   */
   onTailRequest(from: Ordinal, message: TailRequest): void {
     const { state, host } = this;
     const follower = this.followers.get(from);
@@ -446,7 +497,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.tryCommit();
   }
 
-  /** Commits what every counted replica has made durable. */
+  /**
+   * Commits the entries that are durable on all counted replicas: this one, the secondaries, and
+   * learners about to be admitted.
+   */
   tryCommit(): void {
     const { state } = this;
     let all = Math.min(this.durable, state.last);
@@ -477,7 +531,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.beginWhenReady();
   }
 
-  /** `sendCommit`: also sends the commit point, which is usually piggybacked on entries. */
+  /**
+   * Call at intervals. With `sendCommit`, also sends the commit point, which is usually piggybacked
+   * on entries.
+   */
   tick(sendCommit: boolean): void {
     const { now } = this.host;
     for (const follower of this.followers.values()) {
@@ -499,7 +556,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.serving.quiet ? this.restOfLog : 'none';
   }
 
-  /** See `LogOperations.isWaiting`. */
+  /**
+   * True while this log has pending work that a late tick would delay, so the server must not tick
+   * less often.
+   */
   get isWaiting(): boolean {
     return this.serving.isWaiting || this.restOfLog !== 'quiet';
   }
@@ -517,14 +577,18 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return rest;
   }
 
-  /** Sends the entries that the follower has not been sent, as far as its window allows. */
+  /**
+   * Sends the follower the entries that it has not been sent, as far as its flow-control window
+   * allows.
+   */
   sendPrepared(follower: FollowerProgress): void {
     const { state } = this;
     while (follower.next <= state.last && follower.next > state.commitPoint) {
       if (follower.unacknowledged >= this.host.settings.windowBytes) return;
       const { next } = follower;
       const run = this.fresh.find(({ first }) => first === next) ?? this.runFrom(next);
-      // While the log accepts only deletes, they are sent even to a full learner, to free space.
+      // Skips a learner whose disk is full, unless the log currently accepts only deletes, which
+      // free space.
       if (!follower.counted && this.lackOfSpace === '' && !this.catchUp.fits(follower, run)) return;
       this.sendEntries(follower, run, run.last === state.last);
     }
@@ -584,13 +648,14 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return Array.from(this.followers.values()).filter(({ mode }) => mode === 'replicate');
   }
 
-  /** Updates the followers to the other replicas of `row` and the learners that it lists. */
+  /** Makes `followers` match the secondaries and learners that the view lists for this log. */
   private follow(row: LogRow, live = this.live): void {
     const { host, state } = this;
     assert(row.replicas[0] === host.self, 'only the first replica of a set leads');
     const wanted = new Map<Ordinal, boolean>();
     for (const ordinal of row.replicas) if (ordinal !== host.self) wanted.set(ordinal, false);
-    // Before a split or merge no catch-up starts, but caught-up learners follow up to End (M1).
+    // A log that is about to be split or merged starts no catch-up, but keeps the learners that are
+    // caught up (M1).
     const learners = learnersOf(row).filter((learner) => {
       return !this.isEnding || live.some(({ ordinal }) => ordinal === learner);
     });
@@ -605,7 +670,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       const { resendMs } = host.settings;
       const follower = new FollowerProgress(ordinal, learner, state.commitPoint, resendMs);
       follower.mayBeProposed = learner && row.epoch === this.resumedEpoch;
-      // A learner that is down in this view was not proposed in it.
+      // Commits must wait for a learner that was possibly proposed for admission before our
+      // restart. One that is down in this view cannot have been.
       if (follower.mayBeProposed && isUp(host.view, ordinal)) {
         follower.counted = true;
         follower.countedFrom = state.last;

@@ -44,7 +44,7 @@ import { PreparedEntries } from './prepared-entries.js';
 import { bucketInPool } from '../view/key-location.js';
 import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
 
-/** How keys are spread over the buckets of a pool. */
+/** The settings by which a key is hashed to a bucket. */
 export type KeySpace = Parameters<typeof bucketInPool>[1];
 
 /** In-memory state that is computed from a namespace's records, and updated by its writes. */
@@ -59,7 +59,7 @@ const END = 'end';
 const PROPOSED = 'proposed';
 const DIGESTED = 'digested';
 
-/** Returns the key of the entry in `decisions`. */
+/** Returns the key under which `ReplicaState.decisions` keeps the entry. */
 function decisionKey(entry: Entry): string {
   if (entry.kind === EntryKind.End) return END;
   if (entry.kind === EntryKind.Digest) return DIGESTED;
@@ -74,9 +74,15 @@ function decisionKey(entry: Entry): string {
 export class ReplicaState {
   /** Highest ballot (like a Raft term) accepted here. Older ones are refused (V1). */
   promised: Ballot = 0;
-  /** Ballot of the last prepare that continued this log. A probe alone raises only `promised`. */
+  /**
+   * Ballot (like a Raft term) of the last primary whose entries matched this log. A primary that
+   * has only asked for its state raises `promised`, but not this.
+   */
   followed: Ballot = 0;
-  /** Entries up to this sequence equal those of the primary with the ballot `promised`. */
+  /**
+   * Entries up to this sequence are known to equal those of the current primary, whose ballot is
+   * `promised`.
+   */
   matched: Sequence = 0;
   /**
    * True once this process has compared its log with the other replicas. Until then the replica
@@ -85,66 +91,103 @@ export class ReplicaState {
   verified = false;
   /** On a secondary: entries up to this sequence are committed, and the next tick applies them. */
   committed: Sequence = 0;
-  /** Ballot of the entry at the commit point. */
+  /** Ballot (like a Raft term) of the entry at the commit point. */
   commitBallot: Ballot = 0;
   /**
-   * Up to this sequence the store may already hold effects of later entries, because some writes
-   * survive a crash and the replay of the log repeats them.
+   * Until the commit point reaches this sequence, the records may be ahead of it, because the store
+   * kept writes through a crash that the replay of the log has yet to repeat.
    */
   blurredUpTo: Sequence = 0;
   private readonly list = new PreparedEntries(0);
   /** Batches of entries that follow `list`, not decoded yet. Most are decoded only at commit. */
   private runs: EntryRun[] = [];
   private highest: Version = 0;
-  /** See `ReplicaMeta.life`. */
+  /**
+   * Id of the snapshot transfer that this copy began with; 0 if it has followed the log from the
+   * start.
+   */
   life = 0;
-  /** See `ReplicaMeta.expiresInDefault`. */
+  /**
+   * True once a key of the namespace `default` had a TTL. Until then, no scan for expired keys
+   * reads that namespace.
+   */
   expiresInDefault = false;
-  /** Clock of the log at the commit point, ms. */
+  /** The log's clock as recorded in the entries up to the commit point, ms. */
   private committedMs = 0;
   readonly dedup = new RequestResults();
   readonly clock = new LogClock(this);
-  /** Intent entries of unresolved transactions. */
+  /**
+   * The prepared writes (Intent entries) of two-phase commits whose outcome this log does not have
+   * yet, by name.
+   */
   readonly intents = new Map<string, Entry>();
   /**
-   * Decisions that not every participant has confirmed. The End entry, and the last Propose and
-   * Digest entries of the log are kept here, too.
+   * Outcomes of two-phase commits that not every participant has confirmed. The log's End entry and
+   * its last Propose and Digest entries are kept here, too, so that checkpoints include them.
    */
   readonly decisions = new Map<string, Entry>();
-  /** See `ReplicaMeta.origins`. */
+  /**
+   * The logs that were split or merged into this one, so that watches can continue from a position
+   * in them.
+   */
   origins: readonly Origin[] = [];
   /**
-   * True when the records are exactly those that the log produces. A backfill may bring newer ones,
-   * so this is false from its start until the replica is in sync.
+   * True when the records are exactly the result of the entries applied so far. A learner's copy
+   * from another replica may bring newer ones, so this is false from its start until the replica is
+   * in sync.
    */
   exact = true;
-  /** The records from this key on may be missing or outdated; null if the copy is complete. */
+  /**
+   * While a learner copies records in key order, those from this key on may be missing or outdated.
+   * Null if the copy is complete.
+   */
   cursor: Key | null = null;
-  /** What backfills have received since the replica was last in sync, including duplicates. */
+  /**
+   * Records and bytes copied from other replicas since this one was last in sync, including
+   * duplicates.
+   */
   received = { records: 0, bytes: 0 };
-  /** True while no entry is applied, because a requested page could overwrite its effects. */
+  /**
+   * True while a learner waits for a page of copied records. It applies no entry meanwhile, because
+   * the page could overwrite the entry's effects.
+   */
   awaitsPage = false;
-  /** Entries up to this sequence need no further prefetch of their rows: see `fetchAhead`. */
+  /**
+   * The records that entries up to this sequence change need no further prefetch from disk: see
+   * `fetchAhead`.
+   */
   fetchedUpTo: Sequence = 0;
   isFetching = false;
-  /** Keys written since a repair started to track them; null if none does, or after a snapshot. */
+  /**
+   * Keys written since a repair of damaged records started to track them; null if no repair does,
+   * or after a snapshot.
+   */
   written: Set<Key> | null = null;
   /** True if the state has changed since the last checkpoint. */
   dirty = false;
   /** A damaged record to which an entry could not be applied, until it is reported. */
   damage: DamagedBucket | null = null;
 
-  /** The derived state of each ordered namespace, by its key prefix. */
+  /**
+   * In-memory state computed from the records of each ordered namespace, by the namespace's key
+   * prefix.
+   */
   readonly derived = new Map<Key, DerivedState>();
 
   /** Version that the last applied set replaced. */
   private replaced: Version = 0;
-  /** First bucket of the pool. */
+  /**
+   * First bucket of this log's pool, the block of `bucketCount` buckets over which its keys are
+   * hashed.
+   */
   readonly pool: BucketId;
 
   constructor(
     readonly id: LogId,
-    /** Buckets whose writes this log orders, in ascending order. All are of one pool. */
+    /**
+     * Buckets whose writes this log orders, in ascending order. All are in the same block of
+     * `bucketCount` buckets (a pool).
+     */
     readonly buckets: readonly BucketId[],
     private readonly keySpace: KeySpace,
   ) {
@@ -155,12 +198,12 @@ export class ReplicaState {
   /** Returns the bucket of a key that belongs to this log. */
   bucketOf(key: Key): BucketId {
     const { buckets } = this;
-    // Entries without a key belong to the whole log.
+    // An entry without a key concerns the whole log, and is assigned to its first bucket.
     if (buckets.length === 1 || key === '') return buckets[0]!;
     return this.bucketInPool(key);
   }
 
-  /** Returns the bucket of a key that belongs to any log of this pool. */
+  /** Returns the bucket that a key hashes to, even if another log has that bucket. */
   bucketInPool(key: Key): BucketId {
     return this.pool + bucketInPool(key, this.keySpace);
   }
@@ -192,17 +235,26 @@ export class ReplicaState {
     return intents.size > 0 || decisions.size > notes;
   }
 
-  /** The last committed digest entry. The scrub resumes there after a restart or a failover. */
+  /**
+   * The last committed Digest entry, at which the replicas compared their records. That background
+   * check resumes there after a restart or a failover.
+   */
   get lastDigest(): Entry | undefined {
     return this.decisions.get(DIGESTED);
   }
 
-  /** Bucket epoch in which learners may be proposed to the view leader, or 0. */
+  /**
+   * Epoch of the last committed Propose entry, or 0. In that epoch the primary may propose learners
+   * for admission.
+   */
   get proposedIn(): Epoch {
     return ballotEpoch(this.decisions.get(PROPOSED)?.ballot ?? 0);
   }
 
-  /** True when the log has a Propose entry of this epoch, committed or prepared. */
+  /**
+   * True if the log has a Propose entry of this epoch, committed or not, so the primary may have
+   * proposed learners for admission.
+   */
   mayPropose(epoch: Epoch): boolean {
     if (this.proposedIn === epoch) return true;
     for (let at = this.last; at > this.commitPoint; at -= 1) {
@@ -212,22 +264,30 @@ export class ReplicaState {
     return false;
   }
 
-  /** True when the last entry is an End entry, committed or not. The log takes no more entries. */
+  /**
+   * True when the log has its End entry, committed or not, which closes it for a split or merge.
+   */
   get ended(): boolean {
     return this.hasEnded || this.prepared.get(this.last)?.kind === EntryKind.End;
   }
 
-  /** True when the End entry is committed, so every in-sync replica has it. */
+  /**
+   * True when the End entry, which closes the log for a split or merge, is committed. Every in-sync
+   * replica then has it.
+   */
   get hasEnded(): boolean {
     return this.decisions.has(END);
   }
 
-  /** Commits all prepared entries. Call only if every replica has the End entry. */
+  /**
+   * Commits all remaining entries of a log that was split or merged. Call only if every replica has
+   * its End entry.
+   */
   commitAll(store: StateStore): void {
     while (this.commitPoint < this.last) this.commitNext(store);
   }
 
-  /** Clock of the log at the last entry, ms. */
+  /** The log's clock as recorded in its last entry, ms. */
   get clockMs(): number {
     return Math.max(this.committedMs, this.prepared.get(this.last)?.atMs ?? 0);
   }
@@ -262,7 +322,9 @@ export class ReplicaState {
     return this.last === 0;
   }
 
-  /** True until the backfill has finished. The replica follows the log, but is no full copy. */
+  /**
+   * True while a learner is still copying records. It follows the log, but is not a full copy yet.
+   */
   get isPartial(): boolean {
     return this.cursor !== null;
   }
@@ -280,7 +342,10 @@ export class ReplicaState {
     return this.prepared.get(sequence)?.ballot;
   }
 
-  /** Ballot of the last entry. Logs with the same ballot at the same sequence are equal. */
+  /**
+   * Ballot (like a Raft term) of the last entry. Logs with the same ballot at the same sequence are
+   * equal.
+   */
   get newestBallot(): Ballot {
     return this.ballotAt(this.last) ?? this.commitBallot;
   }
@@ -290,7 +355,7 @@ export class ReplicaState {
     if (entry.version > this.highest) this.highest = entry.version;
   }
 
-  /** Appends a run that follows the last entry, without decoding it. */
+  /** Appends a batch of entries that follows the last entry, without decoding it. */
   appendRun(run: EntryRun): void {
     if (run.first !== this.last + 1) violated('a log has no gaps');
     this.runs.push(run);
@@ -407,8 +472,8 @@ export class ReplicaState {
   }
 
   /**
-   * Returns the version that the last applied entry replaced. 0 if there was none, or if the set
-   * had been applied before, because the replaced version is then lost.
+   * Returns the version that the last applied entry replaced. 0 if there was none, or if a replay
+   * found the set already applied, because the replaced version is then unknown.
    */
   previousOf({ kind, previous }: Entry): Version {
     return kind === EntryKind.Set ? this.replaced : previous;
@@ -422,10 +487,10 @@ export class ReplicaState {
   }
 
   /**
-   * Applies a decision or a resolve entry. `source` has the group's transactions and their writes.
-   * All logs record the same result for a commit, so their tables agree when the logs are merged.
-   * Only the coordinator records a refusal, because a participant cannot distinguish it from a
-   * transaction that continues in another group.
+   * Applies the outcome of a two-phase commit of a group of transactions. `source` is the entry
+   * that has their writes. For deduplication, all logs record the same result of a commit, so their
+   * tables agree when the logs are merged. Only the coordinator records an abort, because a
+   * participant cannot distinguish it from a transaction that is retried in another group.
    */
   private applyGroup(outcome: Entry, source: Entry, store: RecordWriter): void {
     const { writes = [], participants = [] } = source.transaction ?? {};
@@ -465,8 +530,8 @@ export class ReplicaState {
       if (!(error instanceof DamagedBucket)) throw error;
       this.derivedOf(write.key)?.drop();
       this.damage = error;
-      // The history block now lacks this transaction. It is marked without a fingerprint, because a
-      // copy that matches the old fingerprint would not repair it.
+      // The damaged block of the namespace's history now also lacks this transaction. It is marked
+      // as damaged without its old checksum, so that the repair does not accept an outdated copy.
       if (error.key !== undefined && isBlock(error.key)) store.put(bucket, damageMark(error.key));
     }
   }
@@ -515,7 +580,8 @@ export class ReplicaState {
       buckets: this.buckets,
       sequence: this.commitPoint,
       ballot: this.commitBallot,
-      // Prepared entries may have higher versions. Replaying them assigns the same ones.
+      // This includes the versions of uncommitted entries. That is harmless, because a replay gives
+      // them the same ones.
       version: this.version,
       clockMs: this.committedMs,
       life: this.life,

@@ -43,7 +43,8 @@ export function onPrepare(
   if (end > state.matched) state.matched = end;
   const committed = Math.min(message.commitPoint, state.matched);
   if (committed > state.committed) state.committed = committed;
-  // A prepare without entries requests an acknowledgement of what is applied.
+  // With a message without entries, the primary asks how far this replica has applied the log, so
+  // apply now.
   const isLearner = row?.replicas.includes(host.self) === false;
   if (run === null) applyFetched(state, host, isLearner ? LEARNED_AT_ONCE : APPLIED_AT_ONCE);
   fetchAhead(state, host);
@@ -54,7 +55,7 @@ export function onPrepare(
 /**
  * Acknowledges the entries once they are durable (D2). Duplicates wait for the same flush. For
  * back-pressure, a learner with a backlog acknowledges only what it has applied, and a replica
- * acknowledges at most `MOST_UNFETCHED` entries whose rows it has not prefetched.
+ * acknowledges at most `MOST_UNFETCHED` entries whose records it has yet to fetch from disk.
  */
 export function acknowledge(
   state: ReplicaState,
@@ -93,7 +94,10 @@ export const APPLIED_AT_ONCE = 4096;
 /** Entries that a learner applies in one step. With cold caches, each may take 1 ms. */
 export const LEARNED_AT_ONCE = 256;
 
-/** Most entries that a replica acknowledges before it has prefetched their rows. */
+/**
+ * Most entries that a replica acknowledges before it has fetched the records that they change from
+ * disk.
+ */
 const MOST_UNFETCHED = 256;
 
 /** Like `applyCommitted`, but stops at an entry that would wait for the disk. */
@@ -130,7 +134,9 @@ function follows(state: ReplicaState, message: Prepare): boolean {
   return state.ballotAt(message.previousSequence) === message.previousBallot;
 }
 
-/** Appends and persists the entries of a run that are missing here. Truncates conflicting ones. */
+/**
+ * Appends and persists the entries of a batch that are missing here. Truncates conflicting ones.
+ */
 export function logRun(state: ReplicaState, run: EntryRun, host: Environment): void {
   const { id, commitPoint } = state;
   let logged: EntryRun | null = run;
@@ -142,7 +148,10 @@ export function logRun(state: ReplicaState, run: EntryRun, host: Environment): v
   }
 }
 
-/** Appends the entries of a run that are missing or differ here, and returns them, or null. */
+/**
+ * Appends the entries of a batch that are missing or differ here. Returns them, or null if there
+ * are none.
+ */
 function appendMissing(state: ReplicaState, run: EntryRun): EntryRun | null {
   const missing: Entry[] = [];
   for (const entry of run.entries) {
@@ -160,8 +169,9 @@ function appendMissing(state: ReplicaState, run: EntryRun): EntryRun | null {
 }
 
 /**
- * Truncates entries of a former primary beyond the end of the new primary's log. Entries with this
- * message's ballot stay, because then the message was delayed and they are newer than it.
+ * Truncates the entries of a former primary beyond `end`, the end of the new primary's log. If they
+ * have this message's ballot (term), they stay: the new primary sent them after this message, which
+ * was delayed.
  */
 function settle(state: ReplicaState, end: Sequence, message: Prepare, host: Environment): void {
   const next = state.prepared.get(end + 1);

@@ -1,22 +1,30 @@
 import { ChangePhase, type View, type ViewParameters } from '../view/view.js';
 import { CommitLatency } from './commit-latency.js';
 
-/** A burst or a chunk has at most the bytes that the rate allows in this time, s. */
+/**
+ * When data moves between servers, a burst or a chunk has at most the bytes that the rate limit
+ * allows in this time, s.
+ */
 const BURST_S = 0.02;
-/** The pages of one request have at most the bytes that the rate allows in this time, s. */
+/**
+ * One request of a learner fetches at most the bytes that the rate limit allows in this time, s.
+ */
 const REQUEST_S = 0.05;
-/** Smallest and largest chunk of a move, as multiples of the `chunkBytes` setting. */
+/**
+ * Smallest and largest chunk of data that moves between servers, as multiples of the `chunkBytes`
+ * setting.
+ */
 const CHUNK = { least: 0.25, most: 4 } as const;
 /**
- * Bounds of the adaptive rate of a move, bytes per second. It starts at `least`. Only overload
- * lowers it further, because a lost replica stays missing until the move finishes.
+ * Bounds of the adaptive rate of copying, bytes per second. It starts at `least`. Only overload
+ * lowers it further, because a lost replica stays missing until its replacement is copied.
  */
 const RATE = { overloaded: 8 * 2 ** 20, least: 24 * 2 ** 20, most: 2 ** 31 } as const;
 /** With the adaptive rate, each record is charged this many extra bytes for its CPU time. */
 const RECORD_BYTES = 768;
 /** The rate is adjusted at this interval, ms. */
 const JUDGE_MS = 200;
-/** Factors by which the rate changes at one interval. */
+/** Factors by which one adjustment raises or lowers the rate of copying. */
 const FASTER = 1.25;
 const SLOWER = 0.6;
 
@@ -39,7 +47,9 @@ export class TransferThrottle {
   private isLate = false;
   /** True if load has delayed this server or a replica of its logs since the last adjustment. */
   private isOverloaded = false;
-  /** True if the budget was exhausted since the last adjustment. */
+  /**
+   * True if the rate limit has delayed copying since the last adjustment. Only then is it raised.
+   */
   private isBinding = false;
   readonly commits = new CommitLatency();
 
@@ -51,7 +61,7 @@ export class TransferThrottle {
     this.judgedMs = now;
   }
 
-  /** Takes a permit for a transfer. Returns false if none is free. */
+  /** Takes one of the limited slots for concurrent catch-ups. Returns false if none is free. */
   begin(): boolean {
     if (!this.free) return false;
     this.transfers += 1;
@@ -73,7 +83,10 @@ export class TransferThrottle {
     return this.budget;
   }
 
-  /** Size of one chunk. Small chunks delay clients less, large ones cost less. */
+  /**
+   * Bytes in one chunk of copied records. Small chunks delay clients less, large ones have less
+   * overhead.
+   */
   chunkBytes(parameters: ViewParameters): number {
     const { chunkBytes } = this.settings;
     const least = Math.ceil(chunkBytes * CHUNK.least);
@@ -81,7 +94,7 @@ export class TransferThrottle {
     return Math.round(Math.min(most, Math.max(least, this.rateOf(parameters) * BURST_S)));
   }
 
-  /** Most bytes that one request of a move fetches, unless a single page has more. */
+  /** Most bytes that one request for copied records fetches, unless a single page has more. */
   requestBytes(parameters: ViewParameters): number {
     return this.rateOf(parameters) * REQUEST_S;
   }
@@ -94,12 +107,18 @@ export class TransferThrottle {
     this.budget -= bytes + (rebalanceRateBytes === 0 ? RECORD_BYTES * records : 0);
   }
 
-  /** Call when a beacon reports slow commits. */
+  /**
+   * Call when a primary that this server follows reports slow commits. The rate of copying then
+   * falls.
+   */
   onLate(): void {
     this.isLate = true;
   }
 
-  /** Call when load delays a server for a large fraction of `slowAfterMs`. */
+  /**
+   * Call when load delays a server by a large fraction of the time after which it counts as slow
+   * (`slowAfterMs`).
+   */
   onOverload(): void {
     this.isOverloaded = true;
   }

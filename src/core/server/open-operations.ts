@@ -13,14 +13,26 @@ import { type ResourceBounds, Shares, type Usage } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
 import { bytesOfRanges } from '../records/range-lists.js';
 
-/** Estimated memory of an operation, and of each further key or step, without keys and values. */
+/**
+ * Estimated bytes of memory for an operation, and for each further key or step in it, without keys
+ * and values.
+ */
 const OPERATION_BYTES = 1024;
 const PART_BYTES = 256;
-/** Memory of a watched range. Its keys count three times, because the index has copies. */
+/**
+ * Estimated bytes of memory for a watched range. Its keys are added three times, because the index
+ * has copies.
+ */
 const RANGE_BYTES = 1024;
-/** Lease renewals may exceed their user's share by this, so that a backlog expires no lease. */
+/**
+ * Lease renewals may exceed their user's memory limit by this many bytes, so that a backlog of
+ * other requests expires no lease.
+ */
 const RENEWAL_BYTES = 4 * 1024 * 1024;
-/** An operation still open after this time, ms, was dropped, for example after a damaged read. */
+/**
+ * An operation still open after this time, ms, will never be answered, for example because its read
+ * hit a damaged record.
+ */
 const ABANDONED_MS = 2 * LIMITS.timeoutMs;
 
 /**
@@ -30,16 +42,25 @@ const ABANDONED_MS = 2 * LIMITS.timeoutMs;
  */
 export class OpenOperations {
   private readonly open = new WindowMap<Operation>();
-  /** Watches are separate, as one old entry in `open` would force later ones into its slow map. */
+  /**
+   * Open watches. They are not in `open`, which is fast only while its request numbers are close
+   * together, and watches stay long.
+   */
   private readonly watching = new Map<number, Operation>();
   private readonly operations: Shares;
   /** Watches wait for a long time, so they have a budget separate from other operations. */
   private readonly watches: Shares;
-  /** Bytes of the writes admitted since the disk fell behind. The busiest user is refused first. */
+  /**
+   * Bytes of the writes admitted since the disk fell behind, by user. When this small allowance
+   * runs out, the busiest user is refused first.
+   */
   private readonly reserve: Shares;
   private wasDiskBehind = false;
   private lastRequest = 0;
-  /** The newest request at time `atMs`. Requests up to it are abandoned `ABANDONED_MS` later. */
+  /**
+   * The newest request at time `atMs`. Those up to it that are still open `ABANDONED_MS` later
+   * count as abandoned.
+   */
   private mark = { request: 0, atMs: -Infinity };
 
   constructor(bounds: ResourceBounds) {
@@ -48,7 +69,7 @@ export class OpenOperations {
     this.reserve = Shares.of('reserve', bounds);
   }
 
-  /** Counts the operation and returns '', or returns why it is refused. */
+  /** Charges the operation's memory to its user and returns '', or returns why it is refused. */
   admit(request: number, operation: Operation, isDiskBehind: boolean): string {
     assert(request > this.lastRequest, 'the numbers of requests rise');
     const shares = this.sharesOf(operation);

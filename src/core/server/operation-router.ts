@@ -30,7 +30,10 @@ interface Parts {
 
 /** Decides where an operation goes: to a log or a causal bucket here, or to another server. */
 export class OperationRouter {
-  /** An epoch that operations wait for, and since when, monotonic ms. */
+  /**
+   * The epoch of a view that clients know but this server lacks, and since when operations wait for
+   * it, monotonic ms.
+   */
   private awaited = { epoch: 0, sinceMs: 0 };
 
   constructor(
@@ -56,7 +59,7 @@ export class OperationRouter {
       return;
     }
     if (operation.identity !== '') {
-      // `Revocations` has already refused the request while it was parked.
+      // The request is already answered: its user's permission was revoked while it was parked.
       if (request >= 0 && !host.requests.isOpen(request)) return;
       const why = accessObjection(operation, host.view);
       if (why !== null) {
@@ -92,9 +95,9 @@ export class OperationRouter {
   }
 
   /**
-   * True for one lease period after a client first named an epoch that this server lacks. After
-   * that the current view is used, because the view leader may have crashed before it sent the new
-   * one (V3).
+   * True while operations should wait for a newer view that a client has named: for one lease
+   * period. After that the current view is used, because the view leader may have crashed before it
+   * sent the new one (V3).
    */
   private mayComeSoon(): boolean {
     const { now, view } = this.host;
@@ -103,7 +106,7 @@ export class OperationRouter {
     return now - this.awaited.sinceMs < view.parameters.leaseMs;
   }
 
-  /** True if this server may have lost rows of a bucket that the operation reads. */
+  /** True if this server may have lost records of a bucket that the operation reads. */
   private mayLackRows(operation: Operation, bucket: BucketId, row: LogRow): boolean {
     const { repair } = this.parts;
     return !repair.isIdle && repair.mayLackRows(isOfLog(operation.kind) ? row.buckets : [bucket]);
@@ -133,8 +136,8 @@ export class OperationRouter {
 }
 
 /**
- * True if the operation needs all buckets of the view's log, but the log that still runs here
- * (before a merge) has only some of them.
+ * True if the operation needs all buckets of a merged log, but the merge is not finished here, and
+ * this primary has only some of them.
  */
 function needsMore(kind: OperationKind, row: LogRow, { state }: ServedPrimary): boolean {
   if (kind !== OperationKind.GetR && !isOfBucket(kind)) return false;

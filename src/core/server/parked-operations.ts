@@ -33,7 +33,10 @@ export class ParkedOperations {
 
   constructor(
     private readonly host: HostWith<'requests'>,
-    /** Called when a request is removed, because a retry of it has taken over its place. */
+    /**
+     * Called when a parked request is removed, because the client's retry has replaced it in the
+     * queue.
+     */
     private readonly onRemoved: (at: PlaceId) => void = () => undefined,
   ) {}
 
@@ -103,7 +106,8 @@ export class ParkedOperations {
       const groups = byKey.get(key);
       if (groups === undefined) continue;
       for (const name of Array.from(groups.keys())) this.retryGroup(groups, name);
-      // A retried operation may retry others, so there may be new groups by now.
+      // Retrying may have parked operations again, even in a new map, so only an empty and current
+      // map is deleted.
       if (groups.size === 0 && byKey.get(key) === groups) byKey.delete(key);
     }
     if (byKey.size === 0 && this.byPlace.get(at) === byKey) this.byPlace.delete(at);
@@ -116,7 +120,8 @@ export class ParkedOperations {
       this.host.requests.slices.route(parked.request, parked.operation);
       const again = groups.get(name);
       if (again?.at(-1)?.request !== parked.request) continue;
-      // The retried operation waits again, so the rest of the group stays.
+      // The oldest operation had to wait again, so the others that wait for the same reason are not
+      // retried.
       const left = at === 0 ? group : group.slice(at);
       groups.set(name, again.length === 1 ? left : [...again.slice(0, -1), ...left]);
       return;
@@ -173,7 +178,7 @@ export class ParkedOperations {
     return taken;
   }
 
-  /** Call when the request was answered or forwarded. */
+  /** Drops the time since which the request has waited. Call when it was answered or forwarded. */
   forget(request: number): void {
     if (this.since.size > 0) this.since.delete(request);
   }

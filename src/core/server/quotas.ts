@@ -14,15 +14,24 @@ import { liveNamespaces, Mode, type Namespace, namespaceOf } from '../view/names
 import { dropForgotten, isUp, type LogRow } from '../view/view.js';
 import { type Obstacle, PROCEED, refuse, wait } from '../protocol/verdict.js';
 
-/** Interval at which a server reports all its sizes, until they are acknowledged, ms. */
+/**
+ * Interval at which a server reports the sizes of its namespaces to the other servers, until they
+ * acknowledge them, ms.
+ */
 const REPORT_MS = 500;
-/** Minimum time between two reports, ms, multiplied by the number of servers. */
+/** Minimum time between two reports of namespace sizes, ms per server in the cluster. */
 const PAUSE_MS = 0.1;
-/** Longest time that writes wait for the first report of a log, ms. */
+/**
+ * After a start or a new quota, writes wait at most this long for all primaries to report the
+ * namespace's size, ms.
+ */
 const FIRST_REPORT_MS = 2 * REPORT_MS;
-/** Fraction of a quota that may always be in flight, and that may remain unreported. */
+/**
+ * Tolerance as a fraction of a quota: this much may always be in uncommitted writes, and sizes may
+ * change by this much before they are reported at once.
+ */
 const SLACK = 0.01;
-/** Estimate of what the store adds to a key and its value. */
+/** Estimated bytes that a stored record takes beyond its key and value. */
 const RECORD_BYTES = 48;
 
 /** A namespace with a quota, as this server accounts for it. */
@@ -32,21 +41,33 @@ class Quota {
   logs: readonly LogRow[] = [];
   /** The logs for which this server accepts writes, and so counts the records itself. */
   own: readonly LogRow[] = [];
-  /** Number of servers that accept writes. */
+  /** Number of servers that accept writes of the namespace. They share its free space equally. */
   writers = 1;
-  /** Size in the whole cluster, and in the `own` logs. Both are out of date if `isStale`. */
+  /**
+   * Bytes of the namespace in the whole cluster, and in the `own` logs. Both are out of date if
+   * `isStale`.
+   */
   bytes = 0;
   ownBytes = 0;
   isStale = true;
-  /** `ownBytes` at the last report, and whether the namespace was full then. */
+  /**
+   * This server's part of the namespace's size when it last reported it to the others, and whether
+   * the namespace was full then.
+   */
   reportedBytes = 0;
   wasFull = false;
-  /** Upper estimate of what unanswered writes and uncommitted entries add. */
+  /**
+   * Upper estimate of the bytes that unanswered writes and uncommitted entries will add to the
+   * namespace.
+   */
   inFlightBytes = 0;
-  /** True while writes wait. Later ones queue behind them. */
+  /** True while writes wait until the namespace's size is known. Later writes queue behind them. */
   hasQueue = false;
 
-  /** `awaitedMs`: until this time, writes wait for logs that have not reported, monotonic ms. */
+  /**
+   * `awaitedMs`: until this time, writes wait for primaries that have not reported their part of
+   * the size, monotonic ms.
+   */
   constructor(public awaitedMs: number) {}
 
   /** Number of times that a value is stored: 2 in an ordered namespace, because of its history. */
@@ -74,14 +95,25 @@ export class Quotas {
   /** Quotas whose local size may have changed since `flush` last checked them. */
   private readonly written = new Set<Quota>();
   private hasQueues = false;
-  /** Times of the last full report, and of the last report of any kind, monotonic ms. */
+  /**
+   * When this server last reported the sizes of all namespaces, and of any namespace, monotonic ms.
+   */
   private allReportedMs = -Infinity;
   private reportedMs = -Infinity;
-  /** The last full report as JSON; null if a view or a partial report came after it. */
+  /**
+   * The sizes of all namespaces as last reported, in JSON, to detect changes. Null after a new
+   * view, or a report of only some sizes.
+   */
   private reported: string | null = null;
-  /** Servers that may lack the last full report, and from when their acknowledgement is valid. */
+  /**
+   * Servers that have not acknowledged our latest namespace sizes. The value is a time, monotonic
+   * ms: only the acknowledgement of a report sent since then counts.
+   */
   private readonly awaited = new Map<Ordinal, number>();
-  /** Servers that have acknowledged a report of this process. */
+  /**
+   * Servers that have acknowledged a size report since this process started. Reports to the others
+   * ask for their sizes in return.
+   */
   private readonly greeted = new Set<Ordinal>();
 
   constructor(private readonly host: HostWith<'parking'>) {}
@@ -126,7 +158,8 @@ export class Quotas {
 
   admit(request: number, operation: Operation): Obstacle | null {
     if (this.all.size === 0) return PROCEED;
-    // A write that was parked by another gate comes here again, so drop its earlier reservation.
+    // A write that a later admission check has parked is admitted again, so drop its earlier
+    // reservation.
     this.release(request);
     if (operation.writes === null) {
       const quota = this.all.get(namespaceOf(operation.key));
@@ -181,9 +214,11 @@ export class Quotas {
   onReport(from: Ordinal, { sizes, epoch, sentMs, isFirst }: SizeReport): void {
     const { view, now, outbox } = this.host;
     if (isFirst && isUp(view, from) && !this.awaited.has(from)) this.awaited.set(from, now);
-    // Acknowledges only in the same view: in another, sizes from a non-primary may be ignored.
+    // Acknowledges only if both servers have the same view. Otherwise the sender may not be a
+    // primary in ours, so its sizes may be ignored and must be resent.
     if (epoch > 0 && epoch === view.epoch) outbox.send(from, { type: 'sizeAck', sentMs });
-    // The view with the quota may come after the report, so all sizes are kept.
+    // Keeps even the sizes of namespaces without a quota, because the view that sets one may arrive
+    // after the report.
     this.sizes.onReport(from, sizes, view);
     for (const { namespace } of sizes) {
       const quota = this.all.get(namespace);
@@ -192,20 +227,27 @@ export class Quotas {
   }
 
   onAck(from: Ordinal, { sentMs }: SizeAck): void {
-    // A time in the future belongs to a report from before this server's restart.
+    // Ignores the acknowledgement of an outdated size report. One with a time in the future was
+    // sent before this server's restart.
     if (sentMs < (this.awaited.get(from) ?? Infinity) || sentMs > this.host.now) return;
     this.awaited.delete(from);
     this.greeted.add(from);
   }
 
-  /** Detects size changes without a request (expiry, compaction, gossip), and resends reports. */
+  /**
+   * Detects size changes that no request caused (expiry, compaction, causal replication), and
+   * resends unacknowledged sizes.
+   */
   tick(): void {
     if (this.all.size === 0) return;
     if (this.host.now - this.allReportedMs >= REPORT_MS) this.reportAll();
     for (const quota of this.all.values()) if (quota.bytes >= quota.maxBytes) this.touch(quota);
   }
 
-  /** Call at the end of a batch of inputs, before the logs send their entries. */
+  /**
+   * Retries waiting writes, and reports sizes that have changed much. Call at the end of a batch of
+   * inputs, before the logs send their entries.
+   */
   flush(): void {
     if (this.hasQueues) {
       this.hasQueues = false;
@@ -232,12 +274,16 @@ export class Quotas {
     this.written.add(quota);
   }
 
-  /** Reserves `bytes` of the quota, or returns why the write cannot proceed. 0 always passes. */
+  /**
+   * Reserves `bytes` of the quota, or returns why the write cannot proceed. A write of 0 bytes
+   * always proceeds.
+   */
   private reserve(request: number, quota: Quota, bytes: number): Obstacle | null {
     if (bytes > 0) {
       const freeBytes = quota.maxBytes - this.measured(quota).bytes;
       if (freeBytes <= 0) return { ...refuse(Code.QuotaExceeded, refusalOf(quota)), at: NO_LOG };
-      // Writes in flight may only replace values, so they cause a wait, not a refusal.
+      // If the writes in flight could fill the quota, this one waits instead of being refused,
+      // because they may only replace values.
       const shareBytes = Math.max(freeBytes, SLACK * quota.maxBytes) / quota.writers;
       if (quota.hasQueue || quota.inFlightBytes >= shareBytes || this.lacksReport(quota)) {
         this.release(request);
@@ -255,7 +301,10 @@ export class Quotas {
     this.reservations.set(holder, { quota, bytes, next: this.reservations.get(holder) ?? null });
   }
 
-  /** True just after a start or a new quota, while the size of a log is unknown. */
+  /**
+   * True just after a start or a new quota, while some primary has not reported its part of the
+   * namespace's size.
+   */
   private lacksReport(quota: Quota): boolean {
     if (this.host.now >= quota.awaitedMs) return false;
     if (!quota.logs.every(({ log }) => this.sizes.has(quota.namespace.number, log))) return true;
@@ -277,7 +326,10 @@ export class Quotas {
     return quota;
   }
 
-  /** Repeats unchanged sizes only until they are acknowledged, so an idle server sends none. */
+  /**
+   * Sends all namespace sizes to the other servers. Unchanged sizes are repeated only until they
+   * are acknowledged, so an idle server sends none.
+   */
   private reportAll(): void {
     const { now } = this.host;
     this.allReportedMs = now;
@@ -290,7 +342,8 @@ export class Quotas {
       this.awaited.clear();
       for (const server of this.others()) this.awaited.set(server, now);
     }
-    // A report that spans several messages requests no acknowledgement, as one would not cover all.
+    // Requests an acknowledgement only for unchanged sizes that fit into one message. With several
+    // messages, it would not prove that all arrived.
     const asks = isRepeated && sizes.length <= MOST_SIZES;
     for (const server of this.awaited.keys()) this.send(server, sizes, asks);
   }
@@ -330,7 +383,10 @@ function recordBytes(key: Key, value: Uint8Array | null): number {
   return value === null ? 0 : key.length + value.length + RECORD_BYTES;
 }
 
-/** Estimates what a write other than a `setr` adds; 0 if a full namespace accepts it. */
+/**
+ * Estimates the bytes that a write other than a `setr` adds. 0 for those that even a full namespace
+ * accepts, such as deletes.
+ */
 function growthOf({ kind, key, value, ordered }: Operation): number {
   if (ordered !== null) return orderedGrowthOf(ordered);
   if (kind !== OperationKind.Set && kind !== OperationKind.Add) return 0;

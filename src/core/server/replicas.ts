@@ -65,10 +65,13 @@ import { needsSeal } from '../view/seals.js';
 import { isUp, type LogRow, MemberState, NO_VIEW, type Seal, type View } from '../view/view.js';
 import { fetchAhead } from '../replication/entry-rows.js';
 
-/** Committed entries that may wait for the next tick to be applied. */
+/**
+ * Most committed entries that secondaries leave for the next tick to apply. With more, they apply
+ * them at once.
+ */
 const MOST_LATER = 1024;
 
-/** Most key ranges that one `sweep` scans for expired values. */
+/** Most key ranges that one call of `sweep` scans for expired values. */
 const SWEEPS_AT_ONCE = 16;
 /** Longest time that a returning server keeps its copies while it waits for a new placement, ms. */
 const PLAN_WAIT_MS = 20_000;
@@ -101,29 +104,38 @@ export interface Replica {
   primary: ServedPrimary | null;
   /** After a restart, compares the log with the other replicas, and fetches what it lacks. */
   check: LogCheck | null;
-  /** See `Seal.mates`. */
+  /**
+   * The other servers of this log's last replica set that had several. Only for display after a
+   * clean stop.
+   */
   mates: readonly Ordinal[];
 }
 
 /** The replicas of one server, and the roles that the view gives them. */
 export class Replicas {
   private readonly byLog = new Map<LogId, Replica>();
-  // Indexes by role, in the order in which their members get turns.
+  // The replicas by role. Each set is in the order in which its members are served.
   readonly primaries = new Set<ServedPrimary>();
   readonly learning = new Set<Replica>();
   private readonly checking = new Set<Replica>();
 
-  /** `ReplicaState.received` of split or merged logs. The next learner adds it to its own. */
+  /**
+   * Records and bytes that were copied for logs that have since been split or merged. The next
+   * learner adds them to its count, so the totals of a move stay right.
+   */
   private carried = { records: 0, bytes: 0 };
   /**
-   * The logs that run here (`runningLogs`): those of the view, except that logs which it has split
-   * or merged keep running until their End entries are committed.
+   * The logs that run here. They are those of the view, except that a log that was split or merged
+   * keeps running until its last entry (End) is committed.
    */
   running: LogTable = NO_VIEW;
-  /** Split or merged logs whose End is known to be committed, each group by its `firstEnding`. */
+  /**
+   * The splits and merges whose former logs are known to have committed their End entries. Each is
+   * identified by its first former log.
+   */
   private ended = new Set<LogId>();
   private readonly dirty = new Set<ServedPrimary>();
-  /** Primaries that get ticks. Most have nothing to do most of the time. */
+  /** Primaries that get ticks. Idle ones, usually the majority, are skipped. */
   private readonly awake = new Set<ServedPrimary>();
   /** Primaries whose only pending work is a learner that waits to be caught up. */
   private readonly queued = new Set<ServedPrimary>();
@@ -131,13 +143,22 @@ export class Replicas {
   private readonly lagging = new Set<ReplicaState>();
   /** Logs that were dropped here since the last checkpoint. */
   private readonly gaveUp = new Set<LogId>();
-  /** Buckets of logs whose removal is not durable yet. Their records are still here. */
+  /**
+   * Buckets of logs that are being removed from this server. Their records are deleted once the
+   * removal is durable.
+   */
   private readonly givingUp = new Map<LogId, readonly BucketId[]>();
-  /** Until this time, a server without assigned buckets keeps its copies, monotonic ms; or null. */
+  /**
+   * Until this time, monotonic ms, a returning server without buckets keeps its copies, because the
+   * next placement may give them back. Null if it does not wait.
+   */
   private planDueMs: number | null = null;
   /** True once this process is about to stop. */
   isLeaving = false;
-  /** The logs that this process has sealed. */
+  /**
+   * The last positions (seals) of the logs that this process has closed for a clean stop. The view
+   * leader stores them.
+   */
   readonly seals: Seal[] = [];
   /** Newest epoch that this server had adopted before it started. */
   readonly recoveredEpoch: Epoch;
@@ -165,7 +186,8 @@ export class Replicas {
       this.add(state);
       state.clock.hear(host.now);
     }
-    // The next checkpoint must record these removals before their WAL records are truncated.
+    // These logs were removed before the restart. The next checkpoint must record that, because it
+    // truncates the write-ahead log that has the removal.
     for (const log of recovered.gone) this.gaveUp.add(log);
   }
 
@@ -194,8 +216,9 @@ export class Replicas {
   }
 
   /**
-   * Copies held here that are not in sync, or were not compared with other replicas since the
-   * start. Records without a complete state are reported as an unfinished copy.
+   * Returns the copies held here that are not in sync, or were not compared with other replicas
+   * since the start, for the view leader. Records whose log state is missing or partial are listed
+   * as an unfinished copy.
    */
   copies(): HeldCopy[] {
     const { self, store } = this.host;
@@ -217,21 +240,30 @@ export class Replicas {
     return copies;
   }
 
-  /** Returns the primary and wakes it, because callers are about to give it work. */
+  /**
+   * Returns the log's primary, if it is this server. Also resumes its ticks, because callers are
+   * about to give it work.
+   */
   primaryOf(log: LogId): ServedPrimary | null | undefined {
     const primary = this.byLog.get(log)?.primary;
     if (primary) this.wake(primary);
     return primary;
   }
 
-  /** True while a replica needs its ticks on time: see `TickSchedule`. */
+  /**
+   * True while a replica has pending work that a late tick would delay, so the server must not tick
+   * less often.
+   */
   get isWaiting(): boolean {
     if (this.isLeaving || this.learning.size + this.checking.size + this.lagging.size > 0)
       return true;
     return Array.from(this.primaries).some((primary) => primary.isWaiting);
   }
 
-  /** Call at intervals. `sendCommit`: see `Primary.tick`. `turn`: queued primaries get a tick. */
+  /**
+   * Call at intervals. `sendCommit`: primaries send their commit points. `turn`: also ticks the
+   * primaries that only have a learner waiting for its catch-up.
+   */
   tick(sendCommit: boolean, turn: boolean): void {
     this.applyCommitted();
     if (this.planDueMs !== null && this.host.now >= this.planDueMs) {
@@ -265,7 +297,10 @@ export class Replicas {
     if (this.isLeaving) this.sealLogs();
   }
 
-  /** True while the view lacks the seal (the last entry at a planned stop) of a log served here. */
+  /**
+   * True while a stopping server must wait for the view leader to store the last position (seal) of
+   * a log that it serves.
+   */
   get awaitsSeals(): boolean {
     return this.unsealed.some(({ role }) => ['primary', 'secondary', 'sealed'].includes(role));
   }
@@ -277,7 +312,10 @@ export class Replicas {
       .flatMap(({ log }) => this.byLog.get(log) ?? []);
   }
 
-  /** Seals the logs whose last replicas are stopping, so that a complete copy can resume them. */
+  /**
+   * Closes the logs whose last replicas are stopping, and records their last positions (seals). Any
+   * copy that ends there can later resume the log.
+   */
   private sealLogs(): void {
     for (const replica of this.unsealed) {
       const { primary, mates } = replica;
@@ -297,8 +335,9 @@ export class Replicas {
   }
 
   /**
-   * Assumes the roles of the host's view. `before` is the previously adopted view. Views between
-   * the two were skipped if their epochs are not consecutive. `wasKnown`: `isKnown` in that view.
+   * Assumes the roles that the new view gives this server. `before` is the previously adopted view;
+   * views were skipped if the epochs are not consecutive. `wasKnown`: whether `before` was at least
+   * as new as this process's registration with the view leader.
    */
   adopt(before: View, wasKnown: boolean): void {
     const { view } = this.host;
@@ -315,8 +354,9 @@ export class Replicas {
   }
 
   /**
-   * A server that returns after it was replaced has no buckets until the next plan gives them back.
-   * It keeps their records until then (M1). Skipped views may hide such a replacement.
+   * Decides how long this server keeps copies that are no longer assigned to it. If it returns
+   * after it was replaced, the next placement may give them back, so it waits for that (M1).
+   * Skipped views may hide such a replacement.
    */
   private awaitPlan(skipped: boolean): void {
     const { view, self, now } = this.host;
@@ -369,9 +409,9 @@ export class Replicas {
   }
 
   /**
-   * True when all logs of this split or merge are ready, and none has an open transaction. A log
-   * answers no decision query after its End entry, so none may log End while another holds an
-   * intent.
+   * True when all logs of this split or merge are serving, and none has an open two-phase commit. A
+   * log that has ended no longer answers queries for a transaction's outcome, so none may end while
+   * another still needs one.
    */
   mayEnd({ ending }: LogRow): boolean {
     return (ending ?? []).every(({ log }) => {
@@ -380,7 +420,10 @@ export class Replicas {
     });
   }
 
-  /** Call when the End entries of all logs of this log's split or merge are committed. */
+  /**
+   * Starts the new logs of a split or merge. Call when all its former logs, of which `log` is one,
+   * have committed their End entries.
+   */
   onEnded(log: LogId): void {
     const row = rowOf(this.running, log);
     if (row === undefined || !follows(row, log)) return;
@@ -393,9 +436,9 @@ export class Replicas {
   }
 
   /**
-   * Handles a message for a log that does not run here. A message for a successor log proves that
-   * the split or merge is complete. The sender of a message for a predecessor is informed that it
-   * is.
+   * Handles a message for a log that does not run here, around a split or merge. If it names a new
+   * log, the split or merge is complete, so this server switches, too. If it names a former log,
+   * the sender is notified.
    */
   onOtherLog(from: Ordinal, { log, ballot }: Pick<Prepare, 'log' | 'ballot'>): void {
     const { host } = this;
@@ -414,10 +457,10 @@ export class Replicas {
   }
 
   /**
-   * After a split or merge, replaces the former logs by their successors. A server in a successor's
-   * replica set was in sync at the End entries, so it has all of the former logs. A learner
-   * continues, too, if it has followed them up to End, even where it is about to leave
-   * (`LeavingReplicas`). Any other server keeps only the records, which a backfill compares.
+   * After a split or merge, replaces the former logs by the new ones. A server in a new log's
+   * replica set was in sync when the former logs ended, so it has all their entries. A learner
+   * continues, too, if it has followed them to their end, even if a move is about to replace it.
+   * Any other server keeps only the records, which a later catch-up compares with a replica's.
    */
   private regroup(skipped: boolean): void {
     const { view, self, store, outbox, now } = this.host;
@@ -431,7 +474,8 @@ export class Replicas {
     );
     const committed = new Map(former.map(({ state }) => [state, state.knownCommitted]));
     const led = new Set(former.filter((one) => one.primary?.ready).map(({ state }) => state));
-    // Skipped views may have had further logs between the former and the new ones.
+    // The former logs that this server has followed to their end. None counts if views were
+    // skipped, because there may have been further logs in between.
     const followed = new Set(
       skipped ? [] : former.filter(isAllCommitted).map(({ state }) => state),
     );
@@ -446,8 +490,9 @@ export class Replicas {
       const parts = former
         .map(({ state }) => state)
         .filter(({ buckets }) => buckets.some((bucket) => hasBucket(row.buckets, bucket)));
-      // If a log lacks its End entry, the disk has lost a part of it. A log with its End entry is
-      // always valid here, even if its buckets continued from it after an accepted loss (D6).
+      // The new log can start here only if all its former logs are here up to their End entries;
+      // otherwise the disk has lost a part. A copy that has its End entry is valid even after
+      // `--accept-data-loss` (D6).
       const isWhole =
         row.buckets.every((one) => parts.some(({ buckets }) => hasBucket(buckets, one))) &&
         parts.every((part) => part.ended);
@@ -497,7 +542,10 @@ export class Replicas {
     this.awake.add(primary);
   }
 
-  /** Accepts prepares only from the primary of the view, under its bucket epoch (V1). */
+  /**
+   * Accepts log entries only from the log's primary in our view, and only if their ballot (like a
+   * Raft term) is not outdated (V1).
+   */
   onPrepare(from: Ordinal, message: Prepare): void {
     const { host } = this;
     if (!this.running.logs.has(message.log)) this.onOtherLog(from, message);
@@ -510,7 +558,8 @@ export class Replicas {
     }
     if (replica.learner.busy || from === host.self || replica.role === 'sealed') return;
     const { state, check } = replica;
-    // A replica that starts at the first entry must not have records left from an earlier log.
+    // An empty replica cannot replay the log from its start over records left from an earlier log.
+    // Reporting a gap makes the primary start a catch-up.
     if (state.empty && this.hasRecords(state.buckets)) {
       refuse(from, message, 0, RefusedBecause.Gap, host);
     } else if (state.verified || check?.mayFollow === true) onPrepare(state, from, message, host);
@@ -534,12 +583,14 @@ export class Replicas {
       replica?.state.verified &&
       lacksApplied(replica.state, message)
     ) {
-      // The restarted primary has applied entries beyond this log, in an outdated replica set. It
-      // would not send them, so this replica checks its log again.
+      // The restarted primary has applied entries that this secondary lacks, so our replica set is
+      // outdated. A primary does not resend applied entries, so this replica compares its log with
+      // the others again.
       this.compareAgain(replica);
       this.takeRole(row, true, null);
     }
-    // Another secondary needs only the confirmation that this server has no newer row of the log.
+    // A restarted secondary gets its entries from the primary. From other secondaries it needs only
+    // an empty answer, which confirms that they know no newer replica set.
     const isSecondary = row.replicas.indexOf(from) > 0;
     if (row.replicas[0] === host.self) replica?.primary?.onTailRequest(from, message);
     else if (row.replicas[0] !== from && !isSecondary) return;
@@ -560,19 +611,22 @@ export class Replicas {
 
   onTail(from: Ordinal, message: Tail): void {
     const replica = this.byLog.get(message.log);
-    // Nothing is logged while a snapshot is installed.
+    // Drops an answer with entries while a snapshot is being installed, because nothing may be
+    // logged then.
     if (message.run !== null && replica?.learner.busy === true) return;
     if (replica?.check?.onTail(from, message) === true) this.onVerified(replica);
   }
 
   /**
-   * The view's logs that this server should serve as a replica, but still checks or has sealed. The
-   * successors of one split or merge are listed together, because they have one replica set.
+   * The logs of which this server is an in-sync replica, but which it does not serve: it still
+   * compares them after a restart, or has closed them for a clean stop. The new logs of one split
+   * or merge are listed together, because they have one replica set.
    */
   get unverified(): LogId[] {
     const { self, view } = this.host;
     const logs = Array.from(this.running.logs.values()).flatMap((row) => {
-      // A log whose records are being deleted has no replica yet, and its check is still to come.
+      // A log whose old records are being deleted has no replica here yet. It counts as not
+      // compared.
       const role = this.byLog.get(row.log)?.role ?? roleIn(row, self, false);
       if (role !== 'checking' && role !== 'sealed') return [];
       return row.ending === null ? row.log : groupOf(row, view.logs.values()).map(({ log }) => log);
@@ -580,7 +634,9 @@ export class Replicas {
     return Array.from(new Set(logs));
   }
 
-  /** True while any log is being checked, including that of a learner. */
+  /**
+   * True while this restarted server still compares any log with other replicas, even as a learner.
+   */
   get isComparing(): boolean {
     return this.checking.size > 0;
   }
@@ -591,33 +647,39 @@ export class Replicas {
     const { now } = this.host;
     state.clock.set(Math.max(state.clock.at(now), check.clockMs), now);
     state.verified = true;
-    // The store may hold effects of entries that the log had lost.
+    // The disk may have lost entries whose effects the store kept, so the records may be ahead
+    // until the whole log is applied.
     state.blurredUpTo = Math.max(state.blurredUpTo, state.last);
-    // After a start from an old copy of the disk, this incarnation number may have been used.
+    // Adopts the highest ballot (like a Raft term) that the other replicas have seen. After a start
+    // from an old copy of the disk, this server could otherwise reuse one.
     if (promised > state.promised) state.promised = promised;
     this.takeRole(check.row, true, null);
   }
 
   /**
-   * Invalidates a finished log check; `takeRole` starts the next. A check without the view leader
-   * proves nothing about a newer row, under which this server may have acknowledged more before its
-   * restart (D2).
+   * Makes a restarted replica compare its log with the others again; `takeRole` starts that. A
+   * comparison made without the view leader holds only for the replica set that was known then. In
+   * a newer one, this server may have acknowledged more entries before its restart (D2).
    */
   private compareAgain(replica: Replica): void {
     const { state } = replica;
     if (!state.verified) return;
     this.endPrimary(replica);
     state.verified = false;
-    // The check may replace the entries that are not applied.
+    // Forgets that unapplied entries are committed, because the comparison with other replicas may
+    // replace them.
     state.committed = state.commitPoint;
   }
 
-  /** See `HeldReplicas.applyLater`. */
+  /** Schedules the log's committed entries to be applied with the next tick. */
   applyLater(state: ReplicaState): void {
     this.lagging.add(state);
   }
 
-  /** See `HeldReplicas.onFetched`. */
+  /**
+   * Continues to commit, apply and acknowledge a log's entries, after the records that they change
+   * were fetched from disk.
+   */
   onFetched(state: ReplicaState): void {
     const { host } = this;
     const replica = this.byLog.get(state.id);
@@ -631,7 +693,10 @@ export class Replicas {
     acknowledge(state, primary, this.learning.has(replica), host);
   }
 
-  /** Applies entries of logs that are still held and followed. The next tick does the rest. */
+  /**
+   * Applies up to `APPLIED_AT_ONCE` committed entries on secondaries and learners. The next tick
+   * does the rest.
+   */
   private applyCommitted(): void {
     let left = APPLIED_AT_ONCE;
     for (const state of this.lagging) {
@@ -665,7 +730,7 @@ export class Replicas {
     return entries;
   }
 
-  /** Call at the end of a batch of inputs. */
+  /** Persists and sends the primaries' new entries. Call at the end of a batch of inputs. */
   flush(): void {
     if (this.backlog > MOST_LATER) this.applyCommitted();
     if (this.learning.size > 0) this.applyBacklog();
@@ -682,7 +747,10 @@ export class Replicas {
     if (ending.every(({ log }) => this.byLog.get(log)?.state.hasEnded)) this.onEnded(former);
   }
 
-  /** Committed state of the logs that changed since the last call, or null if no longer held. */
+  /**
+   * For a checkpoint: returns the committed state of each log that changed since the last call;
+   * null for a log that is no longer held.
+   */
   takeDirty(): Map<LogId, ReplicaMeta | null> {
     const metas = new Map<LogId, ReplicaMeta | null>();
     for (const [id, { state }] of this.byLog) {
@@ -690,7 +758,7 @@ export class Replicas {
       state.dirty = false;
       metas.set(id, state.empty ? null : state.meta());
     }
-    // A log that is held again has its state in `metas` already.
+    // Marks dropped logs as deleted, unless this server holds them again by now.
     for (const id of this.gaveUp) if (!metas.has(id)) metas.set(id, null);
     this.gaveUp.clear();
     return metas;
@@ -710,7 +778,9 @@ export class Replicas {
     }
   }
 
-  /** Asserts the invariants of the roles: see `StorageServer.verify`. */
+  /**
+   * Asserts that each replica has the role that the view gives it. For the simulator and the tests.
+   */
   verify(): void {
     const { byLog, running, primaries, learning, checking, awake } = this;
     for (const row of running.logs.values()) {
@@ -750,14 +820,15 @@ export class Replicas {
   }
 
   /**
-   * Assumes the role that `row` gives this server. Returns `wait` or a new `TakeoverWait`, which
-   * the caller passes on, because all takeovers of one view share it.
+   * Assumes the role that the view's entry for a log (`row`) gives this server. `wait` is the wait
+   * for former primaries' leases to expire, which all takeovers of one view share. Returns it, or a
+   * new one if it was null and this log needs one.
    */
   private takeRole(row: LogRow, skipped: boolean, wait: TakeoverWait | null): TakeoverWait | null {
     const { self } = this.host;
     if (this.byLog.get(row.log)?.role === 'sealed') return wait;
     if (!this.isGivingUp(row)) this.discard(row);
-    // `onGaveUp` assumes the role once the records are deleted.
+    // The log's old records are still to be deleted. `onGaveUp` calls this again afterwards.
     if (this.isGivingUp(row)) return wait;
     const replica = this.byLog.get(row.log);
     const role = roleIn(row, self, true);
@@ -769,7 +840,8 @@ export class Replicas {
     const { state } = held;
     if (role === 'learner') {
       this.carryTo(state);
-      // A new learner has acknowledged nothing, so it needs no check, unless our view may be stale.
+      // A new learner has acknowledged nothing, so it need not compare its log after a restart.
+      // That is certain only with a current view from the view leader.
       if (replica === undefined && this.host.isKnown) state.verified = true;
     } else {
       assert(!state.isPartial, 'a partial copy is never in sync');
@@ -792,7 +864,8 @@ export class Replicas {
       return wait;
     }
     const shared = isHeir ? new TakeoverWait(row.epoch, new Map()) : (wait ?? this.takeoverWait());
-    // Another server may have been primary in a view that we skipped (V2).
+    // Even if this server was already the primary, it waits for leases to expire, because another
+    // may have been primary in a view that we skipped (V2).
     if (primary !== null) primary.update(row, this.incarnation, shared);
     else this.lead(held, row, shared);
     return isHeir ? wait : shared;
@@ -824,7 +897,10 @@ export class Replicas {
     this.host.outbox.persist({ type: 'received', log: id, ...received });
   }
 
-  /** Creates an empty log with the latest clock of the logs here, as they may be merged later. */
+  /**
+   * Creates an empty log. Its clock starts at the latest clock of the logs here, because it may
+   * later be merged with them.
+   */
   private emptyState({ log, buckets }: LogRow): ReplicaState {
     const { view, now } = this.host;
     const clocks = Array.from(this.byLog.values(), ({ state }) => state.clock.at(now));
@@ -866,21 +942,22 @@ export class Replicas {
     replica.primary = null;
     this.primaries.delete(primary);
     primary.end();
-    // Otherwise a tick would make it serve again, because it has no followers left to wait for.
+    // A former primary must get no more ticks. It has no followers left to wait for, so a tick
+    // would make it serve again.
     this.awake.delete(primary);
     this.queued.delete(primary);
   }
 
   /**
    * Returns the buckets of a log whose records are to be deleted here. This is the only rule by
-   * which a server deletes a copy of strong records (M2).
+   * which a server deletes its copy of a bucket, except for causal keys (M2).
    */
   private deletable(row: LogRow, state: ReplicaState | undefined): readonly BucketId[] {
     const { self } = this.host;
     const { buckets, replicas, target, ending } = row;
     if (replicas.includes(self)) {
-      // An in-sync replica without a complete log has an old disk, or an operator has accepted that
-      // the log restarts empty (D6).
+      // Deletes leftover records if this server is listed as in sync but has no complete log. Its
+      // disk is then an old copy, or the log restarts empty after `--accept-data-loss` (D6).
       return !isComplete(state) && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
     }
     if (ending === null && target.every((server) => replicas.includes(server))) {
@@ -891,14 +968,18 @@ export class Replicas {
     return [];
   }
 
-  /** Drops the state of a log if it is obsolete (`isVoid`), or if its records are to be deleted. */
+  /**
+   * Drops this server's state of a log if it predates a data loss, if its records are to be
+   * deleted, or if it is an unfinished copy on a full disk.
+   */
   private discard(row: LogRow): void {
     const { outbox, self } = this.host;
     const { log } = row;
     const replica = this.byLog.get(log);
     const buckets = this.deletable(row, replica?.state);
     const isStale = replica && !row.replicas.includes(self) && isVoid(replica.state, row);
-    // Following the log would fill the disk further.
+    // An unfinished copy on a full disk is dropped, because following its log would fill the disk
+    // further.
     const lacksSpace = replica?.state.isPartial === true && this.host.diskSpace.isFull(self);
     if (buckets.length === 0 && !isStale && !lacksSpace) return;
     const isInSync = row.replicas.includes(self) && isComplete(replica?.state);
@@ -920,7 +1001,7 @@ export class Replicas {
 
   /**
    * Keeps a copy that the view no longer places here, until its replacements are in sync. Drops its
-   * prepared entries, because they would prevent the truncation of the write-ahead log.
+   * uncommitted entries, because they would prevent the truncation of the write-ahead log.
    */
   private setAside(replica: Replica): void {
     const { state } = replica;
@@ -956,8 +1037,8 @@ function isAllCommitted({ state, learner }: Replica): boolean {
 }
 
 /**
- * True if the log has restarted after an accepted loss since this copy was made (D6). The copy may
- * then hold entries that were discarded.
+ * True if the log has restarted after `--accept-data-loss` since this copy was made (D6). The copy
+ * may then hold entries that were discarded.
  */
 function isVoid(state: ReplicaState, row: LogRow): boolean {
   return !state.empty && ballotEpoch(state.newestBallot) < row.founded;

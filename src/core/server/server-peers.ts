@@ -11,15 +11,18 @@ import type { Replicas } from './replicas.js';
 import type { HeartbeatSender } from './heartbeat-sender.js';
 import type { TickSchedule } from './tick-schedule.js';
 
-/** A view that may still be in flight is resent after this multiple of `resendMs`. */
+/** A view that may still be on its way to a server is resent after this multiple of `resendMs`. */
 const VIEW_PATIENCE = 5;
 
-/** Sends messages, and exchanges beacons and views with the other servers. */
+/**
+ * Sends messages to the other servers, and exchanges beacons (renewals of a primary's lease) and
+ * views with them.
+ */
 export class ServerPeers implements Peers {
   /** Messages to this server itself, delivered at the end of the step. */
   readonly inbox: PeerMessage[] = [];
   readonly beacons: BeaconSender;
-  /** Servers that were sent the current view, and when. */
+  /** For each server, the epoch of the last view that was sent to it, and when, monotonic ms. */
   private readonly shown = new Map<Ordinal, { epoch: number; atMs: number }>();
   /** Servers with an older view: its epoch, and when that was first seen, monotonic ms. */
   private readonly behind = new Map<Ordinal, { epoch: Epoch; sinceMs: number }>();
@@ -83,9 +86,11 @@ export class ServerPeers implements Peers {
   }
 
   /**
-   * False while answering a beacon could renew the lease of a deposed primary, because this server
-   * may have started from an old disk with a stale view. After the grace period it is safe: such a
-   * lease then needs fresh answers of all other replicas, which prove that none has a newer row.
+   * True if this server may answer a primary's beacon, which renews that primary's lease. After a
+   * restart from an old disk, its view may be stale and the primary deposed. So it answers only if
+   * the view leader has confirmed its view, if it has compared its logs and has the sender's view,
+   * or if a new primary's wait for old leases (`graceMs`) is over. After that wait, a lease needs
+   * fresh answers of all other replicas, and one with a newer replica set would not renew it.
    */
   private mayGrantLease(epoch: Epoch): boolean {
     const { view, lease, isKnown, now } = this.host;
@@ -97,7 +102,7 @@ export class ServerPeers implements Peers {
   /** Logs a newer view, which is adopted when it is durable. `from`: 0 for the view leader. */
   onView(from: Ordinal, { view, delta }: ViewUpdate): void {
     const { host, newestView: newest } = this;
-    // Only the view leader sends deltas.
+    // Ignores a delta from another server, because only the view leader sends deltas.
     if (from !== 0 && view === null) return;
     const next = view ?? (delta === null ? null : applyDelta(newest, delta));
     if (next === null) {
@@ -114,8 +119,8 @@ export class ServerPeers implements Peers {
   }
 
   /**
-   * Call with the epoch of each beacon and answer. Sends the view to a server that stays behind,
-   * because the view leader may have died before it had sent the view to all servers (V3).
+   * Call with the epoch in each lease message of a peer. Sends our view to a peer that stays
+   * behind, because the view leader may have died before it had sent the view to all servers (V3).
    */
   private onEpoch(from: Ordinal, epoch: Epoch): void {
     const { now, settings, view } = this.host;

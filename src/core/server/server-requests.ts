@@ -28,7 +28,10 @@ export class ServerRequests implements Requests {
   readonly open: OpenOperations;
   readonly slices: Slices;
   readonly revocations: Revocations;
-  /** Operations whose earlier attempt has taken effect, or may still do so (D4). */
+  /**
+   * Operations whose earlier attempt has taken effect, or may still do so. A refusal of these must
+   * not claim that nothing was written (D4).
+   */
   private readonly uncertain = new Map<number, Operation>();
   /** Callbacks for the results of operations that this server has issued itself. */
   private readonly results = new Map<number, (result: Result) => void>();
@@ -53,7 +56,8 @@ export class ServerRequests implements Requests {
   }
 
   submitAgain(request: number, operation: Operation): void {
-    // Each attempt counts as a hop. At the limit the timeout becomes 0, so `reroute` refuses it.
+    // Each forwarding attempt counts as a hop. At the hop limit the timeout is set to 0, which
+    // makes `reroute` refuse the operation.
     const { bucketEpoch, hops } = operation;
     const isLast = hops >= LIMITS.hops;
     this.reroute(request, isLast ? readdressed(operation, bucketEpoch, 0, hops) : operation);

@@ -56,7 +56,10 @@ const SEND_COMMIT_MS = 200;
 export interface ProcessIdentity {
   readonly ordinal: Ordinal;
   readonly incarnation: number;
-  /** Random, and new with each start. The first word is not 0. */
+  /**
+   * Key of the hash from which the server draws random numbers. It is new with each start, and its
+   * first word is not 0.
+   */
   readonly secret: HashKey;
 }
 
@@ -74,9 +77,15 @@ export class StorageServer implements Environment {
   outbox!: Outbox;
   readonly diskSpace: FullDisks = new FullDisks(this);
   readonly fetches: Fetches = new Fetches(this);
-  /** Set by the driver: true while other replicas should become primary for some buckets. */
+  /**
+   * Set by the driver: true while this process is short of CPU time, so other replicas should
+   * become primary for some of its buckets.
+   */
   isBusy = false;
-  /** Set by the driver: returns the time in which this process has used a CPU or waited for one. */
+  /**
+   * Set by the driver: returns the total time that this process has used a CPU or waited for
+   * one, ms.
+   */
   loadMs: () => number = () => 0;
   /** Set by the driver: true while too much data waits to be written to the state store. */
   isDiskBehind = false;
@@ -85,7 +94,7 @@ export class StorageServer implements Environment {
   /** Set by the driver: returns the use of resources outside this state machine, such as ports. */
   outerUsages: () => readonly Usage[] = () => [];
 
-  // The parts that other classes name in `HostWith` and `LogHostWith`.
+  // The parts of the server. Each reaches the others through its `host`, which is this object.
   readonly requests: ServerRequests;
   readonly peers: ServerPeers;
   readonly integrity: ServerIntegrity;
@@ -122,9 +131,9 @@ export class StorageServer implements Environment {
   private readonly sleeps = new SleepDetector();
   readonly ticks: TickSchedule;
   private readonly awaited = new Map<number, OnCompleted>();
-  /** Token of the last asynchronous task. Tokens increase, so a higher one started later. */
+  /** Id of the last asynchronous disk task. Ids increase, so a higher one started later. */
   private lastToken = 0;
-  /** Time when commit points were last sent. */
+  /** When the primaries here last sent their commit points to their followers, monotonic ms. */
   private toldMs = -Infinity;
 
   constructor(
@@ -143,7 +152,8 @@ export class StorageServer implements Environment {
     this.multiReads = new SnapshotReads(this);
     this.ticks = new TickSchedule(this);
     this.throttle = new TransferThrottle(settings, now);
-    // A server that never had a view cannot have answered a beacon.
+    // A restarted server must assume that it renewed a primary's lease just before now. One that
+    // never had a view cannot have.
     this.lease = new PrimaryLease(recovered.view === null ? -Infinity : now);
     this.caches = new CacheBudget(settings.cacheBytes);
     let drawn = 0;
@@ -168,7 +178,8 @@ export class StorageServer implements Environment {
     this.pace = new PaceMonitor(this, () => this.replicas.primaries);
     this.causal = new CausalServer(this, recovered.causal, identity.secret);
     this.history = new ChangeHistory(this, this.heldLog);
-    // After a start from an old copy of the disk, the incarnation may have a used number.
+    // The name includes the time, because after a start from an old copy of the disk the count of
+    // starts (`incarnation`) may repeat.
     const name = `${this.self}-${this.incarnation}-${this.wallMs}`;
     this.snapshots = new LogSnapshots(this, name, (primary) => this.primaries.has(primary));
     const { causal, multiReads, history, snapshots } = this;
@@ -188,8 +199,9 @@ export class StorageServer implements Environment {
   }
 
   /**
-   * Sets the wall clock, read together with the monotonic one. Call before each batch of inputs:
-   * leases expire while the machine is suspended, which the monotonic clock may not show.
+   * Sets the wall clock, read together with the monotonic one. Call before each batch of inputs.
+   * Comparing the two detects that the machine was suspended, and its leases have expired, which
+   * the monotonic clock alone may not show.
    */
   readWall(wallMs: number, now: number): void {
     const hasSlept = this.sleeps.read(now, wallMs, this.view.parameters.leaseMs * UNNOTICED);
@@ -246,7 +258,8 @@ export class StorageServer implements Environment {
 
   /**
    * Retries a forwarded operation whose outcome is unknown. Its request number prevents a second
-   * effect, and no refusal is taken as proof that the first attempt had none.
+   * effect. If the retry is refused, the outcome stays unknown, because the first attempt may have
+   * succeeded.
    */
   submitAgain(request: number, operation: Operation, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
@@ -269,17 +282,19 @@ export class StorageServer implements Environment {
   complete(completion: Completion, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     this.ticks.onActivity();
-    // Copies for other servers and lagging watches also use the store, which wakes the scrub.
+    // Scans for other servers or for lagging watches count as use of the store, which resumes the
+    // background check of its records (the scrub).
     if (completion.type === 'scanned') this.integrity.scrub.onUse();
     const damage = this.integrity.noteAll(completion);
     const done = this.awaited.get(completion.token);
     this.awaited.delete(completion.token);
-    // If a record is damaged, the client gets no answer and tries again.
+    // If the callback reads a damaged record, the repair starts, and the client gets no answer and
+    // retries.
     this.integrity.guarded(() => done?.(completion, damage));
     this.leave();
   }
 
-  /** Call at the end of a batch of inputs. */
+  /** Sends and persists what the inputs have produced. Call at the end of each batch of inputs. */
   flush(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     this.integrity.repair.flush();
@@ -298,7 +313,10 @@ export class StorageServer implements Environment {
     this.caches.trim();
   }
 
-  /** Call at `ticks.dueMs`. */
+  /**
+   * Runs the periodic work, such as timeouts, lease renewals and heartbeats. Call at the time
+   * `ticks.dueMs`.
+   */
   tick(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     this.throttle.tick(now, this.view);
@@ -350,12 +368,18 @@ export class StorageServer implements Environment {
     this.reporter.registered();
   }
 
-  /** True while a stopping server should wait for others to take over, or for its logs' seals. */
+  /**
+   * True while a stopping server should wait: for other servers to take over its logs, or for the
+   * view leader to store their last positions.
+   */
   get needed(): boolean {
     return isAwaited(this.view, this.self) || this.replicas.awaitsSeals;
   }
 
-  /** Committed state of the logs that changed since the last call, or null if no longer held. */
+  /**
+   * For a checkpoint: returns the committed state of each log that changed since the last call;
+   * null for a log that is no longer held.
+   */
   takeDirty(): Map<PlaceId, ReplicaMeta | null> {
     const metas: Map<PlaceId, ReplicaMeta | null> = this.replicas.takeDirty();
     this.causal.takeDirty(metas);
@@ -374,7 +398,7 @@ export class StorageServer implements Environment {
     for (const { serving } of this.replicas.primaries) serving.ordered.verify();
   }
 
-  /** True if this server would answer a read of the bucket now. For checkers. */
+  /** True if this server would answer a read of the bucket now. For the simulator's checkers. */
   servesReads(bucket: BucketId, now: number): boolean {
     this.now = now;
     return this.primaryOf(logOf(bucket, this.running))?.holdsLease ?? false;
@@ -389,7 +413,10 @@ export class StorageServer implements Environment {
     return this.replicas.primaries;
   }
 
-  /** The shared resources of this server and of the logs that it leads. For metrics. */
+  /**
+   * The per-user accounts of limited resources, such as memory, on this server and in the logs that
+   * it leads. For metrics.
+   */
   get shares(): Shares[] {
     const ofLogs = Array.from(this.primaries).flatMap(({ serving }) => serving.shares);
     return [...this.requests.open.shares, this.causal.shares, this.leaseTimers, ...ofLogs];
@@ -415,7 +442,7 @@ export class StorageServer implements Environment {
   }
 
   private dispatch(from: Ordinal, message: PeerMessage): void {
-    // Nearly all messages are of these two kinds.
+    // Fast path: nearly all messages are log entries or their acknowledgements.
     if (message instanceof PrepareAck || message instanceof Prepare) {
       if (this.early.keep(from, message)) return;
       if (message instanceof PrepareAck) this.primaryOf(message.log)?.onAck(from, message);
@@ -487,7 +514,8 @@ export class StorageServer implements Environment {
       case 'decideAck':
       case 'decisionQuery':
       case 'groupProbe':
-        // If a damaged record stops the handling, a later probe causes the message to be resent.
+        // If a damaged record interrupts the handling, the message is dropped. The two-phase
+        // commit's periodic probes cause it to be resent.
         this.integrity.guarded(() => this.commits.deliver(message));
         break;
       case 'digestReport':
@@ -533,7 +561,8 @@ export class StorageServer implements Environment {
     this.integrity.scrub.onUse();
     this.requests.revocations.onView(before.users);
     this.lease.adopted(view.epoch);
-    // Servers that got our beacons must learn that we have adopted this view.
+    // Sends beacons before the roles change, so that former followers see our new epoch. A new
+    // primary among them then need not wait for our lease to expire.
     this.peers.beacons.send(this.replicas.primaries);
     this.quotas.adopt();
     this.integrity.release.adopt(before);

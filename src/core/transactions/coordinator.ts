@@ -33,12 +33,18 @@ import { stillQueued } from './waiting-votes.js';
  * unreachable one does not keep the keys of the others locked.
  */
 const SILENCE_MS = 5000;
-/** Most groups in one Forget entry, and how long the entry is delayed to collect more, ms. */
+/**
+ * A Forget entry drops the decisions that all participants have confirmed. It lists at most `most`,
+ * and is delayed by `afterMs` to collect more.
+ */
 const FORGET = { most: 64, afterMs: 100 } as const;
 const WAITED =
   'the transaction timed out while it waited for other transactions; no key was changed; ' +
   'raise the timeout';
-/** Placeholder in a decision for a transaction that has left the group, and so gets no result. */
+/**
+ * Placeholder in a group's decision entry for a transaction that has left the group to be retried,
+ * so no result is recorded for it.
+ */
 const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 
 /**
@@ -59,10 +65,13 @@ export class Coordinator {
   private readonly groups = new Map<string, Group>();
   private readonly lanes: Lanes;
   private arrivals = 0;
-  /** Groups whose decision all participants have confirmed, for the next Forget entry. */
+  /**
+   * Groups of transactions whose decision all participants have confirmed. The next Forget entry
+   * drops these decisions.
+   */
   private finished: string[] = [];
   private finishedMs = 0;
-  /** The newest epoch that `tick` has seen, and when it first saw it. */
+  /** The newest view epoch that `tick` has seen, and when it first saw it, monotonic ms. */
   private seen = { epoch: 0, ms: 0 };
 
   constructor(
@@ -79,7 +88,9 @@ export class Coordinator {
     this.lanes = new Lanes(host, begin, () => host.commits.flushLater(this.lanes));
   }
 
-  /** Takes over decisions that not every participant has confirmed. */
+  /**
+   * Call on a new primary. Resends the logged decisions that not every participant has confirmed.
+   */
   begin(): void {
     for (const [name, entry] of this.primary.state.decisions) {
       if (!isDecision(entry) || this.groups.has(name)) continue;
@@ -100,7 +111,8 @@ export class Coordinator {
       transaction.isAlive = false;
       this.host.requests.answer(request, stillQueued(this.host, home));
     } else transaction.requests.push({ request, operation });
-    // The transaction aborts when its client times out, because others may wait for its keys.
+    // The transaction aborts once its client has timed out, because other transactions may be
+    // waiting for its keys.
     transaction.deadlineMs = Math.max(transaction.deadlineMs, this.host.now + operation.timeoutMs);
   }
 
@@ -145,7 +157,10 @@ export class Coordinator {
     return group;
   }
 
-  /** False if a participant is down. Then a longer wait would only keep other keys locked. */
+  /**
+   * False if the primary of a participating log is down. A longer wait would then only keep other
+   * keys locked.
+   */
   private isServed({ parts }: Transaction): boolean {
     const { view } = this.host;
     return parts.every(({ bucket }) => isUp(view, view.rows[bucket]?.replicas[0] ?? 0));
@@ -165,8 +180,9 @@ export class Coordinator {
       group.isWaiting = true;
       this.lanes.onWaiting(group);
     } else if (!isLocked && ++group.relapses > 1) {
-      // The participant has lost its intent in a failover, so the group waits in a lower log than
-      // one in which it holds keys, and could deadlock. One such report may just be reordered.
+      // An earlier participant has lost its locks in a failover. The group now waits for them while
+      // it holds later ones, which breaks the lock order and could deadlock, so its transactions
+      // start again. A single such report is ignored, because it may just be a reordered message.
       for (const member of group.members.filter(group.mayCommit)) this.regroup(member);
       this.decide(group);
     }
@@ -211,7 +227,10 @@ export class Coordinator {
     }
   }
 
-  /** Moves a transaction out of its group, back into the queue. It stays ahead of newer ones. */
+  /**
+   * Takes a transaction out of its group, and queues it for another two-phase commit. It stays
+   * ahead of newer transactions.
+   */
   private regroup(member: Transaction): void {
     member.group = null;
     member.departures += 1;
@@ -221,20 +240,23 @@ export class Coordinator {
   /** Returns why a transaction must abort although all participants voted yes; otherwise null. */
   private objection({ requests }: Transaction): Refusal | null {
     if (!this.primary.writable) return TOO_FEW;
-    // The transaction takes effect at the decision, so its lock must be held now.
+    // If the client made the transaction conditional on a lock, that must be held now, because the
+    // decision is when it takes effect.
     const isLost = requests.some(({ operation }) => this.serving.hasLost(operation));
     return isLost ? { code: Code.LockLost, detail: LOCK_LOST } : null;
   }
 
-  /** Answers a participant that holds an intent and has not received the decision. */
+  /** Answers a participant that has prepared its writes, and asks for the decision. */
   onQuery({ group: name, coordinatorBucket, bucket, participants, members }: DecisionQuery): void {
     if (!this.primary.ready) return;
     const known = this.groups.get(name);
     if (known !== undefined) {
       if (!known.participants.includes(bucket) || known.phase === 'deciding') return;
-      // It had confirmed, so a delayed duplicate of the vote request has created a second intent.
+      // The participant has already confirmed the decision, so a delayed duplicate of the vote
+      // request made it prepare again. It needs the decision once more.
       if (known.phase === 'decided' && known.answered.has(bucket)) this.sendDecision(known, bucket);
-      // The decision may be in flight. If there is none yet, the probe shows that we are alive.
+      // Only probes, because the decision may be in flight. If there is none yet, the probe shows
+      // the participant that the coordinator is alive.
       else this.probe(known, bucket);
       return;
     }
@@ -246,14 +268,16 @@ export class Coordinator {
       return isOwn && result.committed ? result.version : 0;
     });
     if (group.versions.some((version) => version > 0)) {
-      // The group committed and was forgotten. The query is delayed, or its bucket went back to an
-      // older copy (D6), whose intent still waits for the outcome.
+      // The group committed, and its decision was dropped since. Either the query was delayed, or
+      // the participant went back to an older copy after a data loss (D6), and needs the outcome
+      // again.
       group.phase = 'decided';
       this.sendDecision(group, bucket);
       return;
     }
-    // An unknown group aborts. The abort is logged before it is sent, because this primary may be
-    // deposed. It records no results, because the transactions may be in other groups by now.
+    // Presumed abort: a group without a known decision aborts. The abort is logged before it is
+    // sent, because this primary may be deposed. It records no results for clients, because the
+    // transactions may have been retried in other groups.
     group.asked = participants.length;
     this.groups.set(name, group);
     this.decide(group);
@@ -342,7 +366,10 @@ export class Coordinator {
     }
   }
 
-  /** Aborts the transactions that may wait no longer. The rest of their groups continues. */
+  /**
+   * Aborts the transactions that may wait no longer. The other transactions of their groups
+   * continue.
+   */
   private refuseOverdue(): void {
     const refused: Transaction[] = [];
     for (const transaction of this.transactions.values()) {
@@ -357,7 +384,8 @@ export class Coordinator {
       const others = group.members.filter(group.mayCommit);
       const needed = new Set(others.flatMap(({ keys }) => keys));
       const hasSpareKeys = group.members.some(({ keys }) => keys.some((key) => !needed.has(key)));
-      // Regroups the others if the group may be waiting for a key that only an aborted one needs.
+      // The group's other transactions normally continue. They start again in a new group if this
+      // one may be waiting for a key that only an aborted transaction needs.
       if (others.length > 0 && !(group.isWaiting && hasSpareKeys)) continue;
       for (const member of others) this.regroup(member);
       this.decide(group);
@@ -368,7 +396,8 @@ export class Coordinator {
 
   private reasonToEnd({ group, deadlineMs, parts }: Transaction): Refusal | null {
     const { now, view } = this.host;
-    // Aborts at once, because a replica that is stopping would miss a later abort entry.
+    // With too few replicas for writes, aborts at once, so that a replica that is just stopping
+    // still receives the abort entry.
     if (!this.primary.writable && !this.primary.isEnding) return TOO_FEW;
     const isWaiting = group?.isWaiting ?? true;
     if (now >= Math.min(deadlineMs, (group?.heardMs ?? now) + SILENCE_MS)) {
@@ -378,13 +407,14 @@ export class Coordinator {
       return { code: Code.Unavailable, detail };
     }
     if (!isWaiting) return null;
-    // A waiting transaction would delay a split or merge, during which the log refuses others.
+    // Aborts a transaction that waits for keys if one of its logs is being split or merged. It
+    // would delay that, and the log refuses other transactions meanwhile.
     return this.primary.isEnding || parts.some(({ log }) => !view.logs.has(log)) ? REGROUPED : null;
   }
 
   /**
-   * Returns the minimum interval between probes. It is short just after a view change, because new
-   * primaries drop messages until they are ready.
+   * Returns the minimum interval between probes of a silent participant, ms. It is short just after
+   * a view change, because new primaries drop messages until they are ready.
    */
   private leastPauseMs(): number {
     const { now, settings, view } = this.host;
@@ -393,7 +423,10 @@ export class Coordinator {
     return resendPauseMs(this.groups.size, settings.resendMs);
   }
 
-  /** Steps down. The next primary finds the decision of each group in the log, or aborts it. */
+  /**
+   * Steps down as coordinator. The next primary finds each open two-phase commit's decision in the
+   * log, or aborts it.
+   */
   end(): void {
     for (const { requests } of this.transactions.values()) {
       for (const { request, operation } of requests) this.host.requests.reroute(request, operation);
@@ -426,8 +459,8 @@ export class Coordinator {
       for (const write of own) writes.push(write);
       return member.asMember(own.length);
     });
-    // Our own log needs no message to lock its keys, so if it is last, it is not counted as a next
-    // participant: it simply waits for the votes.
+    // `hasNext` makes a participant report its locks before its vote, so the next one can start
+    // early. If only our own log follows, that message is not worth it, and it waits for the votes.
     const isOwnLast = parts.at(-1)!.log === this.primary.state.id;
     this.host.peers.sendToPrimary(bucket, {
       type: 'voteRequest',
@@ -464,7 +497,8 @@ export class Coordinator {
       versions.push(group.mayCommit(member) ? next++ : 0);
       if (!group.mayCommit(member)) return member.group === group ? member.asMember(0) : DEPARTED;
       const own = member.parts.find(({ log }) => log === state.id)?.writes ?? [];
-      // Reads records, and throws if one is damaged. The group then aborts at its deadline.
+      // Throws if a record that the writes read is damaged. The transactions then abort at their
+      // deadline.
       for (const write of this.serving.records.stored(own)) writes.push(write);
       return member.asMember(own.length, member.deleted);
     });

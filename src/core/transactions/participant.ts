@@ -38,37 +38,51 @@ import { userOf, type WaitingVote, WaitingVotes } from './waiting-votes.js';
 import { MANY_ROWS } from '../protocol/fetches.js';
 
 /**
- * This log's writes in a group that it coordinates itself. They need no intent entry, because the
- * decision entry applies them.
+ * The locked writes of a two-phase commit that this log coordinates itself. They are not logged as
+ * prepared (an intent), because the decision entry contains them.
  */
 interface Claim {
   readonly writes: readonly EntryWrite[];
-  /** The decision has this version or a later one. */
+  /** Lower bound of the version that these writes get if they commit. */
   readonly version: Version;
 }
 
 /** Why a transaction cannot commit; null if it can; 'wait' if this is not known yet. */
 type Objection = Refusal | null | 'wait';
 
-/** This log's verdict on the transactions of a vote request. Only prepared ones have writes. */
+/**
+ * This log's verdict on each transaction of a vote request. `writes` has only those of the
+ * transactions that it votes yes for.
+ */
 interface Judgement {
   readonly members: GroupMember[];
   readonly writes: EntryWrite[];
   readonly refusals: MemberRefusal[];
 }
 
-/** A group whose intent is in this log. */
+/**
+ * A group of transactions that this log has prepared, by logging an Intent entry with their writes.
+ */
 interface Held {
   readonly intent: Entry;
-  /** Kept only in memory. After a failover, these transactions are checked again in a new group. */
+  /**
+   * Why this log voted no for some transactions. Not logged: after a failover, the coordinator
+   * retries these in a new group.
+   */
   readonly refusals: readonly MemberRefusal[];
-  /** True when the intent is on every replica, so the vote was sent. */
+  /** True when the Intent entry is committed, so the vote can be sent. */
   durable: boolean;
-  /** The decision. An abort may arrive before the intent is durable, and waits for that. */
+  /**
+   * The coordinator's decision. An abort may arrive before the Intent entry is committed, and is
+   * logged only after that.
+   */
   decided: Decide | null;
   resolving: boolean;
   askedMs: number;
-  /** Time without a decision or a probe of the coordinator, ms. Only `countSilence` reads it. */
+  /**
+   * Time for which the coordinator has sent neither a decision nor a probe, ms. Only `countSilence`
+   * reads it.
+   */
   silentMs: number;
 }
 
@@ -86,12 +100,21 @@ export class Participant {
   readonly locks = new KeyLocks();
   private readonly held = new Map<string, Held>();
   private readonly claims = new Map<string, Claim>();
-  /** Bytes of the intents. They are limited, because a snapshot carries all in one message. */
+  /**
+   * Bytes of prepared, unresolved transactions, by user. They are limited, because a snapshot
+   * carries all in one message.
+   */
   private readonly prepared: Shares;
   readonly waiting: WaitingVotes;
-  /** Groups whose refusal waits for a round of beacons for lack of a lease, and since when. */
+  /**
+   * Vote requests with a failed condition, and since when, monotonic ms. Without its lease, the
+   * primary votes no only after the replicas have confirmed that it is still the primary.
+   */
   private readonly confirming = new Map<string, number>();
-  /** Keys of waiting requests whose condition fails because of an uncommitted entry. */
+  /**
+   * Keys whose condition fails because of an uncommitted entry. The vote requests for them are
+   * checked again at the next commit.
+   */
   private readonly unsettled = new Set<Key>();
 
   constructor(
@@ -107,7 +130,10 @@ export class Participant {
     return [this.prepared, this.waiting.shares];
   }
 
-  /** Takes over the log's intents, and queries their decisions: coordinators may have crashed. */
+  /**
+   * Call on a new primary. Locks the keys of the log's prepared transactions, and asks for their
+   * decisions, because their coordinators may have crashed.
+   */
   begin(): void {
     for (const [key, intent] of this.primary.state.intents) {
       const held = this.held.get(key);
@@ -122,7 +148,8 @@ export class Participant {
   }
 
   onVoteRequest(message: VoteRequest): void {
-    // Drops the request. The coordinator's next probe finds that it is missing, and resends it.
+    // A primary that is still taking over drops the request. The coordinator's next probe finds
+    // that it is missing, and resends it.
     if (!this.primary.ready) return;
     const { waiting, host } = this;
     const isNew = !waiting.has(message.group);
@@ -139,7 +166,10 @@ export class Participant {
     }
   }
 
-  /** Repeats the last answer, or reports that the request or the decision has not arrived. */
+  /**
+   * Answers the coordinator's probe: repeats the last vote or confirmation, or reports that the
+   * vote request or the decision has not arrived.
+   */
   onProbe(probe: GroupProbe): void {
     const { group, isDecided } = probe;
     if (isDecided) this.waiting.delete(group);
@@ -160,12 +190,16 @@ export class Participant {
     }
   }
 
-  /** Votes, or logs the intent. Returns false if the request has to wait. */
+  /**
+   * Checks a vote request, and locks its keys. Then logs the prepared writes, or votes at once if
+   * there is nothing to log. Returns false if the request has to wait.
+   */
   private judge(place: WaitingVote): boolean {
     const { name, request } = place;
     if (this.held.has(name)) return true;
     const isOurs = this.isHere(request.coordinatorBucket);
-    // This log has voted already, or the group is decided.
+    // Ignores a duplicate request from our own coordinator: this log has voted already, or the
+    // group is decided.
     if (isOurs && (this.claims.has(name) || !this.serving.coordinator.isVoting(name))) return true;
     const judgement = this.judgeMembers(place, isOurs);
     if (judgement === null) return false;
@@ -207,20 +241,23 @@ export class Participant {
         if (no !== 'wait' && no !== null) found.refusals.push({ member: at, ...no });
         if (no !== null) continue;
         member.deleted = records.deletedBy(own);
-        // If the group may not wait, our own log reads the records now, too, so that one damaged
-        // record cannot block the decision of the other transactions.
+        // The coordinator's own log normally reads the old records only at the decision. If the
+        // group holds unrelated transactions (`mayWait` is false), it reads them now, so that one
+        // damaged record cannot block the others.
         for (const write of isOurs && mayWait ? own : records.stored(own)) found.writes.push(write);
         member.writes = own.length;
       } catch (error) {
         if (mayWait) {
-          // Later groups must not wait for the repair.
+          // A record is damaged. Reports this group as waiting, so that the coordinator starts
+          // later groups during the repair.
           this.report(request, 'waiting');
           throw error;
         }
         this.host.integrity.note(error);
       }
     }
-    // If the replaced values are too large for one entry, none is prepared, and all regroup.
+    // If the old values that the entry must carry for watchers are too large together, no
+    // transaction is prepared. The coordinator then retries them in new groups.
     const fits = parts.length === 1 || replaced.excessOf(found.writes) === '';
     return fits ? found : { ...found, members: [], writes: [] };
   }
@@ -258,8 +295,9 @@ export class Participant {
       this.isCommitted(intent),
       'a transaction is resolved only after its intent is committed',
     );
-    // A commit that relied on this intent has at least its version. A lower version means that a
-    // delayed duplicate request created the intent, which must not overwrite newer values.
+    // A transaction that committed on this vote has at least the Intent entry's version. With a
+    // lower one, a delayed duplicate request created the entry, whose writes must not overwrite
+    // newer values.
     const versions = all.map((version) => (version < intent.version ? 0 : version));
     const commit = versions.some((version) => version > 0);
     const group = { name, members: [], versions };
@@ -268,7 +306,8 @@ export class Participant {
     const details = { intent: intent.sequence };
     this.serving.log(EntryKind.Resolve, version, details, NO_REQUEST, '', null, body);
     if (!versions.includes(0)) return;
-    // Unlocks early, so a transaction that left the group does not wait for its own locks.
+    // Unlocks the keys of uncommitted transactions now, so that one that is retried in another
+    // group does not wait for its own old locks.
     const changed = new Set(committedWrites(intent, versions).map(({ key }) => key));
     this.release(
       writesOf(intent).filter(({ key }) => !changed.has(key)),
@@ -276,12 +315,18 @@ export class Participant {
     );
   }
 
-  /** Returns the intent of a transaction until the participant handles its resolve entry. */
+  /**
+   * Returns the Intent entry (the prepared writes) of the two-phase commit that `entry` belongs to;
+   * null once the participant has handled its outcome.
+   */
   intentOf(entry: Entry): Entry | null {
     return this.held.get(nameIn(entry))?.intent ?? null;
   }
 
-  /** Transactions that are not resolved get this version or a later one. */
+  /**
+   * Lower bound of the versions with which the unresolved transactions can commit; Infinity if
+   * there are none.
+   */
   get oldestVersion(): Version {
     let oldest = Infinity;
     for (const { intent } of this.held.values()) oldest = Math.min(oldest, intent.version);
@@ -322,7 +367,10 @@ export class Participant {
     this.release(claim.writes, key);
   }
 
-  /** Unlocks the keys and retries their waiters: single operations first, or they would starve. */
+  /**
+   * Unlocks the keys, and retries what waits for them. Plain operations come before transactions,
+   * which would otherwise starve them.
+   */
   private release(writes: readonly EntryWrite[], group: string): void {
     const keys = this.locks.release(writes, group);
     if (keys.length === 0) return;
@@ -330,7 +378,10 @@ export class Participant {
     this.waiting.wake(keys);
   }
 
-  /** Queries the decision now, because an operation waits for this transaction. */
+  /**
+   * Asks the coordinator for the decision now, because an operation waits for this transaction's
+   * keys.
+   */
   hasten(transaction: string): void {
     const held = this.held.get(transaction);
     if (held === undefined || !held.durable || held.resolving) return;
@@ -346,7 +397,10 @@ export class Participant {
     });
   }
 
-  /** Adds `stepMs` to `silentMs` of each intent that waits for a decision, and returns them. */
+  /**
+   * Adds `stepMs` to the time that each prepared transaction has waited for its coordinator, and
+   * returns these transactions.
+   */
   countSilence(stepMs: number): Pick<Held, 'intent' | 'silentMs'>[] {
     const open = Array.from(this.held.values()).filter((one) => one.durable && !one.decided);
     for (const held of open) held.silentMs += stepMs;
@@ -375,7 +429,10 @@ export class Participant {
     this.prepared.add(userOf(membersOf(intent)), entryBytes(intent));
   }
 
-  /** Returns the objections that need neither locks nor records. */
+  /**
+   * Returns why a transaction must abort or wait, as far as that is known without its locks and
+   * records; otherwise null.
+   */
   private earlyObjection(
     { log }: VoteRequest,
     { client, clientSequence }: GroupMember,
@@ -395,11 +452,13 @@ export class Participant {
     if (!primary.writable) return TOO_FEW;
     const detail = primary.noSpaceFor(writes);
     if (detail !== '') return { code: Code.DiskFull, detail };
-    // A view with the namespace is in flight. It is needed, because it defines the default TTL.
+    // Waits if this server's view lacks a key's namespace. The newer view is on its way, and is
+    // needed for the namespace's default TTL.
     const isAhead = (key: Key): boolean => !namespaceNumbered(host.view, namespaceOf(key));
     if (writes.some(({ key }) => isNamed(key) && isAhead(key))) return 'wait';
     const crowded = serving.newClients.objection(client, host.now);
-    // The abort is logged, so the client must retry with a new request, as after a conflict.
+    // The deduplication table has no slot for this client. That is reported as a conflict, because
+    // the abort is recorded, so the client must retry under a new request number.
     if (crowded !== '') return conflict(crowded);
     return writes.some(({ key }) => serving.admission.isPaused(key)) ? 'wait' : null;
   }
@@ -411,7 +470,8 @@ export class Participant {
 
   private hasTurn(waiter: Waiter): boolean {
     if (this.waiting.isDue(waiter)) return true;
-    // Queries the decisions of the lock holders, because their coordinators may have crashed.
+    // Asks for the decisions of the transactions that lock these keys, because their coordinators
+    // may have crashed.
     for (const key of waiter.keys) this.hasten(this.locks.holder(key) ?? '');
     return false;
   }
@@ -419,7 +479,8 @@ export class Participant {
   /** Checks the writes of one transaction against their records. Throws DamagedBucket. */
   private objection(writes: readonly ConditionalWrite[], place: WaitingVote): Objection {
     const keys = writes.map(({ key }) => key);
-    // Before any record is read, so that no value expires that another transaction is renewing.
+    // Checks that the keys are free before their records are read. A read deletes expired values,
+    // and the transaction that holds the lock may be extending their TTL.
     if (!place.request.mayWait && !this.hasTurn({ keys, sinceMs: place.sinceMs })) return 'wait';
     const excess = this.serving.replaced.excessOf(writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
@@ -431,7 +492,10 @@ export class Participant {
     return null;
   }
 
-  /** True while rows are fetched. The request keeps its place in the queues meanwhile. */
+  /**
+   * Starts to fetch the request's records from disk if needed, and returns true until they are in
+   * memory. The request keeps its place in the lock queues meanwhile.
+   */
   private awaitsRows(place: WaitingVote): boolean {
     if (place.rows !== undefined) return place.rows === 'fetching';
     const { host, waiting } = this;
@@ -439,7 +503,8 @@ export class Participant {
     if (!host.store.isSlow && writes.length <= MANY_ROWS) return false;
     const rows = this.serving.records.coldForWrites(writes);
     if (rows.length === 0) return false;
-    // Only a request that may be queued fetches rows, so the queue's limit bounds the fetches.
+    // Fetches only if the request fits into the queue of waiting votes, so that the queue's limit
+    // also bounds the fetches.
     if (!waiting.has(place.name) && !waiting.shares.hasCapacity(place.user)) return true;
     place.rows = 'fetching';
     host.fetches.urgently(rows, () => {
@@ -450,14 +515,16 @@ export class Participant {
   }
 
   private objectionTo(write: ConditionalWrite, place: WaitingVote): Objection {
-    // A write without a condition reads nothing, so it can also replace a lost record (D7).
+    // A write without a condition reads nothing, so it can also replace a record that is damaged
+    // beyond repair (D7).
     if (write.condition === ConditionKind.None) return null;
     const current = this.serving.records.current(write.key);
     if (met(write.condition, write.ifVersion, current)) return null;
     const isCertain = current.sequence === 0 && this.primary.holdsLease;
     if (!isCertain && !place.request.mayWait) return 'wait';
     if (current.sequence > 0) {
-      // The refusal is true once that entry commits, whatever is written after it.
+      // The condition fails because of an uncommitted write. The vote waits until that write
+      // commits, but not for later ones: the condition was false at that point.
       place.unmetAt ??= current.sequence;
       if (place.unmetAt > this.primary.state.commitPoint) {
         this.unsettled.add(write.key);
@@ -485,7 +552,8 @@ export class Participant {
 
   private voteFor({ intent, refusals }: Pick<Held, 'intent' | 'refusals'>): void {
     assert(this.isCommitted(intent), 'a participant votes yes only when its intent is committed');
-    // The intent needs as many replicas as a write (D2). The coordinator probes again later.
+    // A yes vote needs the prepared writes on as many replicas as any write (D2). With fewer, no
+    // vote is sent, and the coordinator probes again later.
     if (!this.primary.hasEnough) return;
     this.vote(this.partOf(intent), intent.version, membersOf(intent), refusals);
   }
@@ -518,7 +586,7 @@ export class Participant {
     return logOf(bucket, this.host.running) === this.primary.state.id;
   }
 
-  /** Returns the ids by which the coordinator identifies this log's part of the group. */
+  /** Returns the ids by which the coordinator identifies this participant in a two-phase commit. */
   private partOf(intent: Entry): GroupPart {
     const { coordinatorBucket = 0, participants = [] } = intent.transaction ?? {};
     const bucket = participants.find((one) => this.isHere(one)) ?? 0;

@@ -33,7 +33,10 @@ export class TransactionRouter implements Commits {
   constructor(
     private readonly host: LogHostWith<'running'>,
     private readonly primaryOf: (log: LogId) => Primary<TransactionLog> | null | undefined,
-    /** A name that is unique to this process, used as the prefix of group names. */
+    /**
+     * A name that is unique to this process. It is the prefix of the names of the two-phase commits
+     * that it coordinates.
+     */
     private readonly name: string,
   ) {}
 
@@ -49,7 +52,7 @@ export class TransactionRouter implements Commits {
     return this.due.size > 0;
   }
 
-  /** Starts the groups of the transactions that were collected in this batch. */
+  /** Starts the two-phase commits for the transactions that arrived in this batch of inputs. */
   flush(): void {
     for (const lanes of this.due) lanes.flush();
     this.due.clear();
@@ -68,7 +71,8 @@ export class TransactionRouter implements Commits {
         this.partnerOf(message.coordinatorBucket)?.coordinator.onVote(message);
         break;
       case 'decide':
-        // A log confirms even after its End entry, as its successor may wait for the coordinator.
+        // Delivered even to a log that has ended for a split or merge. The coordinator's log may
+        // need the confirmation before it can end, too.
         this.primaryFor(message.bucket)?.serving.participant.onDecide(message);
         break;
       case 'groupProbe':
@@ -83,7 +87,10 @@ export class TransactionRouter implements Commits {
     }
   }
 
-  /** Returns the log that has the bucket; undefined if we are not its primary, or it logged End. */
+  /**
+   * Returns the log that has the bucket; undefined if this server is not its primary, or it has
+   * ended for a split or merge.
+   */
   private partnerOf(bucket: BucketId): TransactionLog | undefined {
     const primary = this.primaryFor(bucket);
     return primary && !primary.state.ended ? primary.serving : undefined;

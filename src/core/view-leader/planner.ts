@@ -27,16 +27,28 @@ import {
   type ViewParameters,
 } from '../view/view.js';
 
-/** Minimum interval between load checks, ms. In a large cluster they are frequent and costly. */
+/**
+ * Minimum interval between attempts to move primaries away from busy servers, ms. In a large
+ * cluster, loads change often and each attempt is costly.
+ */
 const SHARE_EVERY_MS = 10_000;
 const WEIGH_EVERY_MS = 60_000;
-/** A learner with a full disk drops its copy once the live records fall below this fraction. */
+/**
+ * A learner with a full disk drops its copy once the logs' current size falls below this fraction
+ * of what it stores.
+ */
 const SHRUNK_PART = 0.9;
 
 const CHECK_SPACE_MS = 2000;
-/** A plan that did not fit on the disks is redone once its shortfall falls below this fraction. */
+/**
+ * A placement that did not fit on the disks is planned again once the missing space falls below
+ * this fraction of what was missing then.
+ */
 const SHORTFALL_SHARE = 0.9;
-/** Number of former placement tables that are kept, so that a drain can be undone. */
+/**
+ * Number of former placements (servers by bucket) that are kept, so that draining a server can be
+ * undone.
+ */
 const FORMER_TABLES = 4;
 
 /**
@@ -46,21 +58,24 @@ const FORMER_TABLES = 4;
 export class Planner implements Planning {
   readonly regrouping: Regrouping;
   readonly disks: DiskBudget;
-  /** Reason why nothing can be placed; '' when there is none. */
+  /** Why the policy `shards` cannot place any buckets; '' if it can. */
   lacks = '';
-  /** Set it to true when a server reports another load. */
+  /** Set to true when a server starts or stops reporting that it is busy. */
   loadsChanged = false;
   /** When the servers' loads may be checked again, monotonic ms. */
   private shareDueMs = -Infinity;
   /** When the sizes of ordered namespaces are compared again, monotonic ms. */
   private weighDueMs = -Infinity;
-  /** When the next plan is due, monotonic ms. */
+  /** When the placement of buckets is next recomputed, monotonic ms. */
   private dueMs = Infinity;
   private spaceDueMs = -Infinity;
   private readonly homes: HomeTables;
-  /** The policy's last table and the part of it that was planned; null if all of it was. */
+  /**
+   * If the last placement did not fit on the disks: what the policy wanted, and the part that was
+   * planned. Otherwise null.
+   */
   private partial: { readonly wanted: PlacementTable; readonly planned: Fitted } | null = null;
-  /** The tables before the last commands, newest first. */
+  /** The placements (servers by bucket) before the operator's last commands, newest first. */
   private formerTables: PlacementTable[] = [];
 
   constructor(
@@ -76,12 +91,15 @@ export class Planner implements Planning {
     this.homes = new HomeTables(draft);
   }
 
-  /** True while a plan is scheduled, or waits until logs are split. */
+  /** True while a new placement is scheduled, or cannot proceed until logs are split. */
   get isWaiting(): boolean {
     return this.dueMs !== Infinity || this.regrouping.deferred > 0;
   }
 
-  /** Schedules the next plan. A later call postpones it, so several joins cause one rebalance. */
+  /**
+   * Schedules the next computation of the placement. A later call postpones it, so several joins
+   * cause one rebalance.
+   */
   planAt(dueMs: number): void {
     this.dueMs = dueMs;
   }
@@ -90,7 +108,7 @@ export class Planner implements Planning {
     return now >= this.dueMs || this.loadsChanged;
   }
 
-  /** Makes the plan if it is due; otherwise rebalances the primaries by load. */
+  /** Recomputes the placement if that is due; otherwise moves primaries away from busy servers. */
   act(now: number): void {
     if (now < this.dueMs) this.shareLoad(now);
     else if (this.draft.isFounded && !this.disks.isKnown) return;
@@ -108,8 +126,8 @@ export class Planner implements Planning {
   }
 
   /**
-   * Plans after an operator's command. The policy places all copies, including temporary ones on
-   * servers that stand in for failed ones.
+   * Recomputes the placement after an operator's command. The policy places all copies again,
+   * including temporary ones on servers that stand in for failed ones.
    */
   readonly plan = (): void => {
     const present = targetsIn(this.draft.rows());
@@ -119,8 +137,9 @@ export class Planner implements Planning {
   };
 
   /**
-   * Plans after a drain was undone. Returns to the newest former table that has exactly the current
-   * servers. The table from before the running change is in the view, so it survives a failover.
+   * Plans after the drain of a server was undone. Returns to the newest former placement that has
+   * exactly the current servers. The one from before the running rebalance is in the view, so it
+   * survives a failover of the view leader.
    */
   planReturn(): void {
     const { draft, homes } = this;
@@ -145,13 +164,14 @@ export class Planner implements Planning {
     const { table, lacking } = disks.fit(wanted, servers, volumes);
     const holders = new Set(table.flat());
     for (const { ordinal } of servers) holders.delete(ordinal);
-    // Fewer servers need fewer copies, so the count alone would accept a drain that cannot finish.
+    // Also refuses if a departing server would keep data. Counting the replicas that lack space
+    // would miss that, because fewer servers need fewer replicas.
     const isStuck = draft.candidates().some(({ ordinal }) => holders.has(ordinal));
     if (!isStuck && lacking.replicas <= (this.partial?.planned.lacking.replicas ?? 0)) return null;
     return unchanged('NO_SPACE', shortageText(lacking, volumes));
   }
 
-  /** Returns a refusal if the table does not fit on the disks; otherwise null. */
+  /** Returns a refusal if the placement does not fit on the disks; otherwise null. */
   tableObjection(table: PlacementTable): OperatorRefusal | null {
     const { draft, disks } = this;
     const { lacking, displaced } = disks.fit(table, draft.members().filter(isExpected));
@@ -159,12 +179,15 @@ export class Planner implements Planning {
     return shortfall ? unchanged('NO_SPACE', shortageText(shortfall, disks.volumes())) : null;
   }
 
-  /** Returns the findings about space, for `status`. */
+  /** Returns what `kvs-client status` shows about disk space, such as replicas that do not fit. */
   spaceReport(): SpaceReport {
     return spaceReport(this.draft, this.disks, this.partial?.planned ?? null);
   }
 
-  /** Plans again if a learner has run out of space, or if clearly more of the last plan fits. */
+  /**
+   * Recomputes the placement if a learner has run out of space, or if clearly more of the wanted
+   * placement now fits on the disks.
+   */
   checkSpace(now: number): void {
     if (now < this.spaceDueMs) return;
     this.spaceDueMs = now + CHECK_SPACE_MS;
@@ -180,8 +203,8 @@ export class Planner implements Planning {
   }
 
   /**
-   * Cancels the new copies on a server. A new plan would not, because a log that is to be split
-   * waits for its learners.
+   * Cancels the copies that a rebalance is making on a server. A new placement alone would not,
+   * because a log that must be split first keeps its learners until they are in sync.
    */
   private cancelCopies(server: Ordinal): void {
     const { draft } = this;
@@ -225,7 +248,8 @@ export class Planner implements Planning {
   private shareLoad(now: number): void {
     const { draft } = this;
     if (!draft.isFounded || this.change.runs || this.isWaiting || now < this.shareDueMs) return;
-    // A slow server would have to copy the new logs.
+    // Moving primaries splits logs, and a server that is marked as slow would have to copy the new
+    // logs again. So nothing moves while there is one.
     if (draft.members().some((member) => slownessOf(member) !== undefined)) return;
     this.loadsChanged = false;
     this.shareDueMs = now + SHARE_EVERY_MS;
@@ -237,9 +261,10 @@ export class Planner implements Planning {
   }
 
   /**
-   * True if a full server that is in sync nowhere holds records that were deleted since. It cannot
-   * follow the log up to these deletes. A plan leaves it out, so it deletes its copy once that is
-   * released (M2), and gets a place again when it has free space.
+   * True if a server with a full disk is only a learner, and stores records that were deleted
+   * since. It has no space to follow the log up to these deletes. So the next placement leaves it
+   * out: it deletes its copy once no replica needs it (M2), and gets buckets again when it has free
+   * space.
    */
   private hasMissedDeletes(server: Ordinal): boolean {
     const { draft } = this;
@@ -254,8 +279,8 @@ export class Planner implements Planning {
   }
 
   /**
-   * Replans for full learners that `hasMissedDeletes`. In a healthy, idle cluster, also evens out
-   * the stored bytes of the servers.
+   * Recomputes the placement if a learner's disk is full of records that were deleted since. In a
+   * healthy, idle cluster, also evens out the stored bytes of the servers.
    */
   weigh(now: number): void {
     if (now < this.weighDueMs) return;
@@ -270,7 +295,7 @@ export class Planner implements Planning {
     const isHealthy = (one: Ordinal): boolean =>
       draft.isUp(one) && slownessOf(draft.member(one)!) === undefined;
     if (!Array.from(draft.holders()).every(isHealthy)) return;
-    // Servers swap buckets, so both receive data, and none may be full.
+    // Evening out swaps buckets between servers, so each may receive data, and none may be full.
     if (Array.from(draft.holders()).some((one) => this.reports.get(one)?.isFull)) return;
     const table = evenBytes(targetsIn(draft.rows()), {
       bucketCount,
@@ -284,16 +309,19 @@ export class Planner implements Planning {
     this.change.plan();
   }
 
-  /** Creates the logs of a new pool of buckets, empty and on the current servers. */
+  /** Creates empty logs on the current servers for the buckets that a new namespace has added. */
   foundPools(): void {
     const { draft, change } = this;
-    // Without a first placement or without servers, the next plan creates them.
+    // If the cluster has no placement or no servers yet, the next placement creates these logs.
     if (!draft.isFounded || draft.candidates().length === 0) return;
     this.found(this.homes.place(draft.buckets));
     if (change.missing() > 0) change.repair();
   }
 
-  /** Creates logs for the table's buckets that have none. Buckets with equal targets share one. */
+  /**
+   * Creates logs for the buckets of a placement that have none. Buckets that are placed on the same
+   * servers share one.
+   */
   private found(table: PlacementTable): void {
     const { draft } = this;
     const { bucketCount, minInSync } = draft.parameters;
@@ -312,12 +340,18 @@ function isWhole({ lacking, displaced }: Fitted): boolean {
   return lacking.replicas + displaced.replicas === 0;
 }
 
-/** Returns the size of shortfalls. Replicas are added to bytes, so that empty buckets count. */
+/**
+ * Returns one number for how much does not fit on the disks: bytes plus replicas, so that empty
+ * buckets count, too.
+ */
 function sizeOf(...all: Shortfall[]): number {
   return all.reduce((sum, { replicas, bytes }) => sum + replicas + bytes, 0);
 }
 
-/** True if enough more fits to justify a new plan. The threshold prevents constant planning. */
+/**
+ * True if clearly more replicas fit on the disks now than when they were planned. The threshold
+ * prevents constant replanning.
+ */
 function fitsMore(now: Fitted, planned: Fitted): boolean {
   return (
     sizeOf(now.lacking) < SHORTFALL_SHARE * sizeOf(planned.lacking) ||
@@ -327,8 +361,8 @@ function fitsMore(now: Fitted, planned: Fitted): boolean {
 }
 
 /**
- * Returns a notice about what happens when one of two copies is down, and how to change that; '' if
- * it does not apply.
+ * Returns a notice for the operator of a cluster with two replicas: what happens to writes when one
+ * is down, and how to change that. '' for other clusters.
  */
 function choiceOfTwo(table: PlacementTable, parameters: ViewParameters): string {
   const { policy, replicaCount, minInSync } = parameters;

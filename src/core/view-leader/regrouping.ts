@@ -15,7 +15,10 @@ type Part = Pick<LogRow, 'buckets' | 'target'>;
  * ones (`LogRow.ending`). The replicas do the rest without the view leader (V3).
  */
 export class Regrouping {
-  /** The target of each bucket in the last plan. Buckets without one stay where they are. */
+  /**
+   * The servers that should hold each bucket, by the last placement. Buckets without an entry stay
+   * where they are.
+   */
   private table: PlacementTable = [];
 
   readonly leaving: LeavingReplicas;
@@ -45,7 +48,10 @@ export class Regrouping {
     });
   }
 
-  /** Gives each log the target of its buckets in the table, unless the log must be split first. */
+  /**
+   * Gives each log the target servers that the placement has for its buckets. If these differ
+   * between its buckets, the log must be split first.
+   */
   plan(table: PlacementTable): void {
     const { draft } = this;
     this.table = table;
@@ -57,18 +63,22 @@ export class Regrouping {
     }
   }
 
-  /** Splits the logs whose buckets have different targets. Returns true if there were any. */
+  /**
+   * Splits the logs whose buckets are to go to different servers. Returns true if there were any.
+   */
   divide(): boolean {
     this.leaving.settle((row) => this.parts(row));
     const parting: LogRow[] = [];
     for (const row of this.draft.rows()) {
-      // A sealed log has no primary to log its End entry, and its successors would have no seal.
+      // A log that was closed at a clean stop (`seal`) is not split. It has no primary to end it,
+      // and the new logs would lose the seal, which proves that a copy is complete.
       if (row.ending !== null || row.seal !== undefined || !this.parts(row)) continue;
       const waits = this.isRepairing(row) && this.awaitHealthyLearner(row);
       if (!waits) parting.push(row);
     }
-    // After a loss, one server must close all former logs of a group. Their best copies may be on
-    // different servers, so logs whose primary is down are split separately (D6).
+    // Logs with the same replicas are split in one step, which one server must complete for all of
+    // them. Logs whose primary is down are split separately, because after a data loss their best
+    // copies may be on different servers (D6).
     const groups = groupsOf(parting, ({ log, replicas }) => {
       return this.draft.isUp(replicas[0] ?? 0) ? setOf(replicas) : `log ${log}`;
     });
@@ -78,7 +88,10 @@ export class Regrouping {
     return parting.length > 0;
   }
 
-  /** True if the log must be split. Like `partsOf`, but allocates nothing, as it runs each tick. */
+  /**
+   * True if the log must be split, because its buckets are to go to different servers. Allocates
+   * nothing, as it runs each tick.
+   */
   private parts({ buckets, target }: LogRow): boolean {
     const { table } = this;
     if (buckets.length < 2 || table.length === 0) return false;
@@ -96,16 +109,17 @@ export class Regrouping {
   private isRepairing(row: LogRow): boolean {
     if (onlyMoves(row)) return false;
     return learnersOf(row).some((learner) => {
-      // A slow learner may be held back forever, and the move may be meant to relieve it.
+      // A slow learner does not delay the split. It may never be admitted, and the split may be
+      // meant to move load off it.
       if (row.replicas.length > 1 && isHeldBack(this.draft.membership, row, learner)) return false;
       return this.draft.isUp(learner);
     });
   }
 
   /**
-   * Adds a planned server to the target if the log waits only for slow learners (on probation),
-   * which may never be admitted. They keep their copies until that server is in sync. Returns false
-   * if the plan has no healthy server for the log, so that the wait might never finish.
+   * Returns true if the log's split should wait for a healthy learner. Slow learners may never be
+   * admitted, so if it has only those, this adds a healthy server from the placement; they keep
+   * their copies until it is in sync. Returns false if there is no such server.
    */
   private awaitHealthyLearner(row: LogRow): boolean {
     const { draft, table } = this;
@@ -129,7 +143,8 @@ export class Regrouping {
 
   /** Merges logs that are on the same servers. Call when no replica is missing. */
   join(): void {
-    // A split may still wait for a slow learner, which does not count as missing. Keep its plan.
+    // Merges nothing while a split is pending, which would lose its plan. That can happen with no
+    // replica missing, because a slow learner does not count as missing.
     if (this.draft.rows().some((row) => row.ending !== null || this.parts(row))) return;
     this.table = [];
     const groups = groupsOf(this.draft.rows(), (row) => this.placeOf(row, row));
@@ -140,7 +155,10 @@ export class Regrouping {
     }
   }
 
-  /** Creates one log for each pool and target. All `former` logs have the same replica set. */
+  /**
+   * Returns the logs that replace `former`: one for each group of buckets that can share a log. All
+   * former logs have the same replica set.
+   */
   private successorsOf(former: readonly LogRow[]): NewLog[] {
     const { replicas } = former[0]!;
     const buckets = former.flatMap((row) => {
@@ -157,7 +175,8 @@ export class Regrouping {
         replicas,
         target,
         floor: Math.max(...group.map((one) => one.row.floor)),
-        // Keeps the newest epoch of an accepted loss, so that watches detect the lost history.
+        // `founded` is the epoch in which a log last lost data (`--accept-data-loss`). The new log
+        // takes the newest, so that watches from before it still fail instead of missing changes.
         founded: Math.max(...group.map((one) => one.row.founded)),
         before: isMoved ? formerTarget(row, target) : row.before,
       };
@@ -170,7 +189,7 @@ export class Regrouping {
     return `${pool}/${setOf(replicas)}/${target.join()}`;
   }
 
-  /** Groups the buckets of a log by their target in the table. */
+  /** Groups the buckets of a log by the servers that the last placement assigns to them. */
   private partsOf({ buckets, target }: LogRow): Part[] {
     const { table } = this;
     const groups = groupsOf(buckets, (bucket) => (table[bucket] ?? target).join());

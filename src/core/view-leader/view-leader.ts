@@ -79,15 +79,20 @@ export type { LeaderStatus } from './status.js';
 export interface LeaderSettings extends DetectorSettings, FloorSettings {
   /** The settings of a new cluster; an existing one has them in its view, see `ClusterSettings`. */
   readonly parameters: ViewParameters;
-  /** Joins within this time cause one rebalance, ms (V6). */
+  /** Servers that join within this time of each other cause one rebalance, ms (V6). */
   readonly joinWindowMs: number;
-  /** Handovers of buckets within this time are published in one epoch, ms (V6). */
+  /** Admissions of caught-up learners within this time are published in one view, ms (V6). */
   readonly handoverWindowMs: number;
-  /** Time after the start before a cluster is founded, ms: see `FoundingGuard`. Default: 0. */
+  /**
+   * Time after the start before a new cluster is created, ms, so that servers of an existing one
+   * can object: see `FoundingGuard`. Default: 0.
+   */
   readonly foundingDelayMs?: number;
 }
 
-/** The unchanged membership, for a preview of other settings. */
+/**
+ * A hypothetical membership that adds and removes no server, to preview a change of settings alone.
+ */
 const PRESENT: Supposition = { added: 0, without: [], only: null };
 
 /** Most logs whose primary is changed in one epoch. */
@@ -117,24 +122,36 @@ export class ViewLeader {
   /** Servers whose heartbeat stream has closed since they registered. */
   private readonly hungUp = new Set<Ordinal>();
   private readonly leaving = new Set<Ordinal>();
-  /** Servers that become the only replica of a log at their next heartbeat: see `settleLinks`. */
+  /**
+   * Servers that are to become the only replica of a log because a link is cut. That waits for
+   * their next heartbeat, which proves that they are alive.
+   */
   private readonly remaining = new Set<Ordinal>();
   /** Delta from the previous view to the present one. */
   private lastDelta: ViewDelta | null = null;
-  /** The present view, and the last delta, as messages to servers. */
+  /** Cached messages to servers: the whole current view, and its delta from the previous one. */
   private whole: ViewUpdate | null = null;
   private newest: ViewUpdate | null = null;
   private readonly change: RebalanceProgress;
   private readonly planner: Planner;
-  /** Servers that should be the primary of no log: see `BrokenLinks.followers`. */
+  /**
+   * Servers that should be the primary of no log, because they cannot reach another primary, which
+   * transactions need.
+   */
   private followers = new Set<Ordinal>();
-  /** Revision of the draft at which there was nothing left to do. */
+  /**
+   * Change counter of the next view (`draft`) when `settle` last found nothing to do. It skips its
+   * work until that changes.
+   */
   private settledAt = -1;
   private readonly reachability: Reachability;
   private readonly floors: WriteFloors;
   private readonly slow: SlowServers;
   private readonly seals: SealedLogs;
-  /** True while a stopping replica is kept in a replica set: see `SealedLogs.isSettling`. */
+  /**
+   * True while a cleanly stopping replica is kept in a replica set, so that it can still receive
+   * the log's last entries.
+   */
   private isSettling = false;
   private brake = '';
   readonly founding: FoundingGuard;
@@ -212,7 +229,8 @@ export class ViewLeader {
       this.deaths.suspect(ordinal, false, now);
     }
     if (recovered === null) return;
-    // Resumes a plan that was due when the previous view leader exited, unless it was cancelled.
+    // Plans the placement again, because the previous view leader may have exited with a plan
+    // pending. Not if an operator has cancelled the rebalance.
     if (!view.change.cancelled) this.planSoon(now);
   }
 
@@ -261,10 +279,12 @@ export class ViewLeader {
     this.hungUp.delete(ordinal);
     this.deaths.heard(ordinal, now);
     if (!isLost) this.detector.heard(ordinal, now);
-    // The server has restarted, so its earlier reports and proposals are discarded.
+    // The server has restarted, so its last heartbeat and any proposals to admit it as a replica
+    // are discarded.
     if (known?.incarnation !== incarnation || this.starts.get(ordinal) !== request.start) {
-      // A server with an old disk reuses an incarnation number. The view is changed anyway, so that
-      // the answer to its registration includes any pending admission.
+      // A server that starts from an old copy of its disk repeats its count of starts, so its entry
+      // in the view is unchanged. It is written anyway, so that the answer waits for the next view,
+      // which may admit this server to a replica set.
       if (
         known?.incarnation === incarnation &&
         this.starts.has(ordinal) &&
@@ -308,16 +328,21 @@ export class ViewLeader {
     else this.onPaceReport({ from, report: message, reached: [] }, now);
   }
 
-  /** Call when a server's heartbeat stream closes, and soon `flush`, which probes its port. */
+  /**
+   * Call when a server's heartbeat stream closes. Then call `flush` soon, which tries to connect to
+   * the server to see if it has crashed.
+   */
   onStreamEnded(server: Ordinal, now: number): void {
     this.hungUp.add(server);
-    // If its port already refused connections while heartbeats arrived, a refusal proves no crash.
+    // A refused connection will count as a crash, unless connections already failed while the
+    // server still sent heartbeats.
     if (!this.reachability.isFailing(server, now)) this.deaths.suspect(server, true, now);
   }
 
   /**
    * Call with the result of an attempt to connect to a server. `why` is the error, or ''. Then call
-   * `flush` soon, and after `refused` also `tick` once `TOGETHER_MS` have passed.
+   * `flush` soon. After a refused connection, also call `tick` once `TOGETHER_MS` have passed, in
+   * which servers that crashed together are collected.
    */
   onTriedToConnect(
     to: Ordinal,
@@ -333,7 +358,7 @@ export class ViewLeader {
     if (held && why === '') this.onPaceReport({ ...held, reached: [...held.reached, to] }, now);
   }
 
-  /** Returns the start id (`Registrant.start`) of the server's process, if it sends heartbeats. */
+  /** Returns the random id of the server's current process, if that sends heartbeats. */
   heardStart(server: Ordinal, now: number): number | undefined {
     const isHeard = !this.hungUp.has(server) && this.reachability.isAlive(server, now);
     return isHeard ? this.starts.get(server) : undefined;
@@ -344,12 +369,14 @@ export class ViewLeader {
     return this.reachability.silentMs(this.draft.memberById(id)?.ordinal ?? NOBODY, now);
   }
 
-  /** Previews what a hypothetical membership would move. */
+  /** Returns how much data would move if these servers were added or removed. Changes nothing. */
   preview(supposed: Supposition): PreviewAnswer {
     return this.previewOf(this.draft.view, supposed);
   }
 
-  /** Previews what other settings would move. Refuses settings that `clusterSettings` refuses. */
+  /**
+   * Returns how much data other settings would move, or why they would be refused. Changes nothing.
+   */
   previewSettings(wanted: SettingsChange): PreviewAnswer {
     const answer = this.clusterSettings.change(wanted, true);
     if (!answer.ok) return answer;
@@ -358,7 +385,7 @@ export class ViewLeader {
     return this.previewOf(supposed, PRESENT);
   }
 
-  /** Previews what another number of shards would move. */
+  /** Returns how much data another number of shards would move. Changes nothing. */
   previewReshard(shardCount: number): PreviewAnswer {
     const supposed = this.shards.resharded(shardCount);
     if (typeof supposed !== 'string') return this.previewOf(supposed, PRESENT);
@@ -403,7 +430,10 @@ export class ViewLeader {
     else this.floors.restart();
   }
 
-  /** Advances the view change, and finishes handovers. */
+  /**
+   * Advances the rebalance: splits logs, starts missing copies, and at the end makes the planned
+   * servers primary and merges logs.
+   */
   private settle(): void {
     if (this.planner.regrouping.divide() && this.change.missing() > 0) this.change.plan();
     const { revision } = this.draft;
@@ -520,7 +550,8 @@ export class ViewLeader {
     if (this.draft.noteBusy(from, beat.isBusy)) this.planner.loadsChanged = true;
     const notice = this.reachability.notice(member, now);
     if (notice !== '') outbox.send(from, { type: 'notice', message: notice });
-    // Replicas that are down may have been kept only until this server finished its log check.
+    // Down replicas stay in a set while its last live one, having restarted, still compares its
+    // log. This heartbeat may report that it has finished, so try again to remove them.
     const isNews = before?.epoch !== beat.epoch;
     if (this.isSettling) this.takeOutDown();
     else if (isNews || before.unverified.length !== beat.unverified.length) this.takeOutDown(from);
@@ -529,7 +560,7 @@ export class ViewLeader {
     if (this.remaining.delete(from) && this.brake === '') this.settleLinks(now, from);
     for (const log of beat.begun) this.draft.begin(log);
     if (beat.leaving) this.leaving.add(from);
-    // An unreachable server stays out until it can be reached.
+    // A heartbeat marks a down server as up only if the server can also be reached.
     else if (member.state === MemberState.Up || !this.reachability.lost.has(from)) {
       this.detector.heard(from, now);
       if (member.state !== MemberState.Up) this.welcomeBack(member, now);
@@ -542,20 +573,23 @@ export class ViewLeader {
   private onPaceReport(finding: Finding, now: number): void {
     const { revision } = this.draft;
     this.slow.onReport(finding, now, now + this.wallOffsetMs);
-    // Settles now, so that the effects on the view change go into the same epoch.
+    // A slow server may have left replica sets. Updates the rebalance now, so that both changes go
+    // into the same view.
     if (this.draft.revision !== revision) this.settle();
   }
 
   private onReconfigure(from: Ordinal, request: Reconfigure, now: number): void {
     const { log, bucketEpoch, admit } = request;
-    // A request for a new log proves that it has started. A split or merged log only evicts.
+    // A request for a log proves that the split or merge that created it is complete. From a former
+    // log, only a request to evict a replica is accepted.
     this.draft.begin(log);
     const ending = request.evict === NOBODY ? [] : this.draft.rows();
     const row = this.draft.row(log) ?? ending.find((one) => follows(one, log));
     const { isUp, parameters } = this.draft;
     // Requires a heartbeat, because a view leader that just started may list a dead server as up.
     const isHere = (ordinal: Ordinal): boolean => isUp(ordinal) && this.reports.has(ordinal);
-    // The sender cannot have caught up a learner that is only in the unpublished draft.
+    // The server must also be a learner in the published view, because the primary cannot have
+    // caught up one that it does not know yet.
     const isLearner = (one: LogRow): boolean =>
       learns(one, admit) && learns(this.draft.view.logs.get(one.log) ?? one, admit);
     const stale =
@@ -567,7 +601,8 @@ export class ViewLeader {
       (admit !== NOBODY && !(isLearner(row) && isHere(admit)));
     // No answer is needed: the sender will receive the view that made the request stale.
     if (stale) return;
-    // Writes wait for this admission while the set is too small, or has a slow replica.
+    // Admissions are normally batched. This one is published at once if the log has too few healthy
+    // replicas, because writes wait for it.
     const isUrgent = row.replicas.filter(this.slow.isFit).length < row.floor;
     const dueMs = isUrgent ? now : now + this.settings.handoverWindowMs;
     if (request.evict !== NOBODY) {
@@ -598,9 +633,10 @@ export class ViewLeader {
   }
 
   /**
-   * Restricts a change that leaves only one replica. That replica must have checked its log since
-   * it started, and must not have crashed together with the others. It proves the latter by
-   * reporting the view in which they are down.
+   * Guards a change that would leave a log with only one replica, whose disk must then have every
+   * committed entry. After a restart, that replica must have compared its log with the others, as
+   * its disk may be an old copy. It must also have reported the view in which the others are down,
+   * which proves that it outlived them and did not crash with them.
    */
   private shrunk(row: LogRow, change: RowChange | null): RowChange | null {
     const { draft, reports } = this;
@@ -612,8 +648,9 @@ export class ViewLeader {
   }
 
   /**
-   * Makes a restarted server the only replica of a log whose other replicas stay down, if it can
-   * check its log against a learner that followed the same primary: see `LogCheck`.
+   * Makes a restarted server the only replica of a log whose other replicas stay down. It cannot
+   * compare its log with theirs, so this needs a live learner that followed the same primary: see
+   * `LogCheck`.
    */
   private recoverWithLearner(log: LogId, server: Ordinal, now: number): void {
     const { draft, reports } = this;
@@ -678,7 +715,10 @@ export class ViewLeader {
     this.replace(new Set([...replaced, ...overdue]), now);
   }
 
-  /** Time since the last heartbeat of the server, at most since the start of this view leader. */
+  /**
+   * Time since the last heartbeat of the server, ms, counted at most from the start of this view
+   * leader.
+   */
   private absentMs(server: Ordinal, now: number): number {
     return Math.min(this.detector.silentMs(server, now), this.reachability.silentMs(server, now));
   }
@@ -686,13 +726,14 @@ export class ViewLeader {
   /** Describes how a server has failed. `isDead`: its port refuses connections. */
   private failureOf(server: Ordinal, isDead: boolean, now: number): string {
     if (this.reachability.lost.has(server)) return 'cannot be reached';
-    // It may have stopped cleanly before this view leader began.
+    // The server never registered here, so the cause is unknown: it may have stopped cleanly before
+    // this view leader began.
     if (!this.starts.has(server)) return 'is down: it has not registered with this view leader';
     if (isDead) return 'is down: it crashed or was killed';
     return `is down: no heartbeat for ${(this.detector.silentMs(server, now) / 1000).toFixed(1)} s`;
   }
 
-  /** True if this recent epoch was caused by a fault. */
+  /** True if the view with this recent epoch was caused by a failure, not by a planned change. */
   isFault(epoch: Epoch): boolean {
     return this.draft.isFault(epoch);
   }
@@ -719,7 +760,10 @@ export class ViewLeader {
     };
   }
 
-  /** Time until `detect` replaces the server, ms; Infinity if it currently would not. */
+  /**
+   * Time until a down server's data is reassigned to other servers, ms; Infinity if that would
+   * currently not happen.
+   */
   private replacedInMs(server: Ordinal, now: number): number {
     const isDown = this.draft.member(server)?.state === MemberState.Down;
     if (!isDown || this.brake !== '' || !this.replaceability()(server)) return Infinity;
@@ -742,8 +786,8 @@ export class ViewLeader {
 
   /**
    * Removes one of two replicas that cannot reach each other. If only one replica would remain,
-   * this waits for its next heartbeat (`heard`): it may have crashed since the last one, and a
-   * replica that is removed during a move deletes its copy (D2).
+   * this waits for its next heartbeat (`heard` is the sender). It may have crashed since the last
+   * one, and the removed replica may delete its copy (D2).
    */
   private settleLinks(now: number, heard = NOBODY): void {
     const broken = this.reachability.brokenLinks(now);
@@ -784,7 +828,10 @@ export class ViewLeader {
     }
   }
 
-  /** Applies a new name of the server's machine. False if the server moved: see `renamedWith`. */
+  /**
+   * Records that the server's machine has a new name, for all servers on it. Returns false if the
+   * server has moved to another machine instead.
+   */
   private renameMachine(known: Member, machine: string): boolean {
     const isPresent = (server: Ordinal): boolean => this.starts.has(server) && this.isLive(server);
     const renamed = renamedWith(known, machine, this.draft.members(), isPresent);
@@ -801,17 +848,23 @@ export class ViewLeader {
     this.planSoon(now);
   }
 
-  /** Marks a server as up that was down or replaced. It catches up on the logs that target it. */
+  /**
+   * Marks a down or replaced server as up. It then catches up on the logs that are assigned to it.
+   */
   private welcomeBack(member: Member, now: number): void {
     const up = { ...member, state: MemberState.Up };
     this.draft.setMember(up, `server ${member.ordinal} is back`);
     this.settleRows();
-    // A server without data was down when the first placement was made, so it needs a new plan.
+    // A returning server needs a new placement if it was replaced, or has no buckets because it was
+    // down when they were first placed.
     const isOut = !this.draft.holders().has(member.ordinal);
     if (member.state === MemberState.Replaced || isOut) this.planSoon(now);
   }
 
-  /** Updates all replica sets and proposals to the servers that are up. */
+  /**
+   * Removes down servers from the replica sets, invalidates proposals to admit down learners, and
+   * starts to replace missing replicas.
+   */
   private settleRows(): void {
     this.takeOutDown();
     this.draft.voidProposals((learner) => !this.draft.isUp(learner));
@@ -840,8 +893,8 @@ export class ViewLeader {
   }
 
   /**
-   * Finishes handovers: makes the planned servers primary, and removes surplus replicas. Returns
-   * true if there was nothing to do.
+   * Finishes moves whose copies are in sync: makes the planned servers primary, and removes surplus
+   * replicas. Returns true if there was nothing to do.
    */
   private tidy(): boolean {
     let [swaps, waits] = [0, false];
@@ -861,8 +914,9 @@ export class ViewLeader {
   }
 
   /**
-   * True if the remaining replicas need no record from this one (M2; see `CopyRelease`). A server
-   * with a full disk blocks writes, so it leaves at once, but keeps its copy until it is released.
+   * True if a surplus replica may leave the set, because the others have checked that they need
+   * none of its records (M2; see `CopyRelease`). A server with a full disk blocks writes, so it
+   * leaves at once, but keeps its copy until that check is done.
    */
   private isReleased(row: LogRow, server: Ordinal): boolean {
     const { draft } = this;
@@ -870,7 +924,8 @@ export class ViewLeader {
     const report = this.reports.get(server);
     if (report === undefined || draft.view.logs.get(row.log) !== row) return false;
     if (report.epoch < draft.epochOf(row.log)) return false;
-    // A copy that is kept because of lost records must not prevent the move from finishing (M1).
+    // The replica also leaves if it keeps its copy only because the others have lost records. The
+    // move could otherwise never finish (M1).
     return !report.unreleased.includes(row.log) || report.keptForDamage.includes(row.log);
   }
 

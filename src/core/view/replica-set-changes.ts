@@ -2,25 +2,33 @@ import { crowding, type FailureDomains } from './failure-domains.js';
 import { NOBODY, type Ordinal } from '../common/ids.js';
 import { type LogRow, learnersOf } from './view.js';
 
-/** A log's row after a change. `sets` is true if the change needs a new bucket epoch. */
+/**
+ * The view's entry for a log after a change. `sets` is true if the log needs a new epoch, which
+ * invalidates its primary's pending proposals.
+ */
 export interface RowChange {
   readonly replicas: readonly Ordinal[];
   readonly target: readonly Ordinal[];
   readonly floor: number;
   readonly sets: boolean;
-  /** When absent, the row keeps its `before`. */
+  /**
+   * The log's target servers before the current move, for a cancellation. If absent, it is
+   * unchanged.
+   */
   readonly before?: readonly Ordinal[];
 }
 
-/** After a replica has been down for this time, ms, a recovery relies on a learner instead. */
+/**
+ * Once the other replicas have been down for this time, ms, a restarted server may compare its log
+ * with a learner instead.
+ */
 export const ABSENT_MS = 10_000;
 
 type IsUp = (ordinal: Ordinal) => boolean;
 
 /**
  * Takes servers that are down out of a replica set. Never removes the last copies: when all are
- * down, all stay, and the bucket waits for them (D6). For learners that are down see
- * `NextView.voidProposals`.
+ * down, all stay, and the log waits for them (D6). Learners are not affected.
  */
 export function withoutDown(row: LogRow, isUp: IsUp): RowChange | null {
   const up = row.replicas.filter(isUp);
@@ -29,8 +37,9 @@ export function withoutDown(row: LogRow, isUp: IsUp): RowChange | null {
 }
 
 /**
- * Prevents a restarted replica that has not checked its log from becoming the only one, because its
- * disk may be an old copy. A verified replica stays instead; without one, the set is unchanged.
+ * Prevents a restarted replica that has not yet compared its log with the others from becoming the
+ * only one, because its disk may be an old copy. One that has (`isVerified`) stays instead; without
+ * one, the set is unchanged.
  */
 export function withVerified(
   row: LogRow,
@@ -43,7 +52,10 @@ export function withVerified(
   return other === undefined ? null : { ...change, replicas: [other] };
 }
 
-/** Removes a replica that lost entries which no log retains. `admit` may take its place. */
+/**
+ * Removes a replica whose disk has lost entries that the others can no longer resend. The learner
+ * `admit` may take its place.
+ */
 export function withoutEvicted(row: LogRow, evict: Ordinal, admit: Ordinal): RowChange | null {
   const { target, floor } = row;
   const rest = row.replicas.filter((ordinal) => ordinal !== evict);
@@ -74,7 +86,10 @@ export function learns(row: LogRow, server: Ordinal): boolean {
   return learnersOf(row).includes(server);
 }
 
-/** Gives a row a new target. Its target from before the view change is kept for a cancellation. */
+/**
+ * Assigns a log to other servers (its target). The target from before the rebalance is kept, so
+ * that it can be cancelled.
+ */
 export function withTarget(row: LogRow, target: readonly Ordinal[]): RowChange | null {
   if (equal(row.target, target)) return null;
   const lost = learnersOf(row).some((learner) => !target.includes(learner));
@@ -83,9 +98,9 @@ export function withTarget(row: LogRow, target: readonly Ordinal[]): RowChange |
 }
 
 /**
- * Returns `before` for a row that gets a new target. If the log has completed its previous move,
- * that is its current target, because the earlier servers delete their copies (M2), and would need
- * space to take them back (M4).
+ * Returns the servers to which a cancellation takes a log back, when it gets a new target. If its
+ * previous move is complete, those are its current target, because the earlier servers delete their
+ * copies (M2), and would need space to take them back (M4).
  */
 export function formerTarget(row: LogRow, target: readonly Ordinal[]): readonly Ordinal[] {
   const hasArrived = learnersOf(row).length === 0;
@@ -119,7 +134,8 @@ export function withAdmitted(
     members.push(extra.shift()!);
   }
   const floor = Math.max(row.floor, Math.min(minInSync, members.length));
-  // While a replica is missing, the current primary stays, because it catches up the learners.
+  // While other learners are still missing, the current primary stays in the set even if it is to
+  // leave, because it catches them up.
   if (wanted.length < size && extra.includes(present ?? NOBODY)) members.push(present ?? NOBODY);
   const first = members[0] === target[0] && isUp(target[0] ?? 0) ? members[0] : present;
   const primary = first !== undefined && members.includes(first) ? first : members.find(isUp);
@@ -127,12 +143,15 @@ export function withAdmitted(
   return { replicas, target, floor, sets: true };
 }
 
-/** Once all targets are in sync, removes the other replicas and makes the first target primary. */
+/**
+ * Finishes a move once all target servers are in sync: removes the other replicas, and makes the
+ * first target the primary.
+ */
 export function tidied(row: LogRow, isUp: IsUp): RowChange | null {
   const { target, replicas } = row;
   const head = target[0];
   if (head === undefined || !target.every((ordinal) => replicas.includes(ordinal))) return null;
-  // With fewer replicas the bucket would take no writes (D2), so the others stay.
+  // The target alone has too few replicas for writes (D2), so the surplus ones stay.
   if (target.length < Math.min(row.floor, replicas.length)) return null;
   if (!isUp(head)) return null;
   if (replicas.length === target.length && replicas[0] === head) return null;

@@ -12,76 +12,106 @@ export * from './member.js';
  */
 export interface LogRow {
   readonly log: LogId;
-  /** In ascending order, and all of one pool. Fixed: a split or merge creates new logs. */
+  /**
+   * In ascending order, and all in the same block of `bucketCount` buckets (a pool). They never
+   * change: a split or merge creates new logs.
+   */
   readonly buckets: readonly BucketId[];
-  /** The bucket epoch: the epoch at which `replicas` last changed. */
+  /**
+   * The log's own epoch (bucket epoch): that of the view in which `replicas` last changed, or a
+   * learner was dropped.
+   */
   readonly epoch: Epoch;
-  /** In-sync replicas, primary first. Never empty once the cluster is founded (D6). */
+  /** In-sync replicas, primary first. Never empty: if all are down, they stay listed (D6). */
   readonly replicas: readonly Ordinal[];
-  /** What the placement policy wants, primary first. Members not in `replicas` are learners. */
+  /**
+   * The servers that should hold the log by the placement policy, primary first. Those not in
+   * `replicas` are learners.
+   */
   readonly target: readonly Ordinal[];
   /** Minimum number of in-sync replicas for a write (D2). */
   readonly floor: number;
-  /** Epoch of the last accepted data loss. Copies from before it are invalid (D6). */
+  /**
+   * Epoch in which the log last lost data through `--accept-data-loss`, or 0. Copies from before it
+   * are invalid (D6).
+   */
   readonly founded: Epoch;
-  /** Target before the last move in the running view change; empty if there was none. */
+  /**
+   * The `target` before the log's last move in the running rebalance, to which a cancellation
+   * returns; empty if it has not moved.
+   */
   readonly before: readonly Ordinal[];
   /**
-   * After a split or merge, the former logs, which must commit their End entries before this log
-   * starts; null once the view leader knows that they have. Rows that name the same former logs
-   * have the same replicas and the same epoch.
+   * After a split or merge, the former logs, which must commit their last entries (End) before this
+   * log starts. Null once the view leader knows that they have. New logs that name the same former
+   * logs have the same replicas and the same epoch.
    */
   readonly ending: readonly EndingLog[] | null;
-  /** Absent unless the last replicas were stopped cleanly, and the log has not served since. */
+  /**
+   * The log's last position, by which a complete copy is recognised. Present only if its last
+   * replicas were stopped cleanly, and it has not served since.
+   */
   readonly seal?: Seal | undefined;
 }
 
 /** The last entry of a log, as its primary reported it at a clean stop: see `view/seals.ts`. */
 export interface Seal {
   readonly log: LogId;
-  /** Sequence and ballot of the last entry. */
+  /** Sequence and ballot (like a Raft term) of the last entry. */
   readonly last: Sequence;
   readonly ballot: Ballot;
-  /** The trailing entries without data, oldest first. A copy that lacks only these appends them. */
+  /**
+   * The log's last entries that carry no data, oldest first. A copy that lacks only these can
+   * append them, and is then complete.
+   */
   readonly empties: readonly EmptyEntry[];
   /** The other servers of the last replica set that had several. Only for display. */
   readonly mates: readonly Ordinal[];
-  /** True when the only replica may serve by now: it was given the log, or it has returned. */
+  /**
+   * True once a single replica may be serving the log again, because the view leader gave it the
+   * log or it has restarted. No other copy may then resume the log.
+   */
   readonly resumed: boolean;
 }
 
-/** A Begin entry that changes only the clock and the version, with the previous entry's ballot. */
+/**
+ * A log entry without data, which changes only the log's clock and version. `previousBallot` is the
+ * ballot (term) of the entry before it.
+ */
 export interface EmptyEntry {
   readonly previousBallot: Ballot;
   readonly version: Version;
   readonly atMs: number;
 }
 
-/** A log that was split or merged, with its last target. */
+/** A log that was split or merged, with the servers that were last meant to hold it. */
 export type EndingLog = Pick<LogRow, 'log' | 'buckets' | 'target'>;
 
-/** The numbers are those of `ViewChangePhase` on the wire. */
+/** Phase of a rebalance. The numbers are those of `ViewChangePhase` on the wire. */
 export const ChangePhase = { None: 0, Prime: 1, Move: 2, Done: 3 } as const;
 export type ChangePhase = (typeof ChangePhase)[keyof typeof ChangePhase];
 
 /**
  * The running rebalance, or the last one. It is part of the view, so that its counts survive a
- * restart of the view leader (V4). The counts cover data that has been handed over.
+ * restart of the view leader (V4). They count only copies that are complete and admitted.
  */
 export interface ViewChange {
-  /** The epoch in which it started. */
+  /** The epoch in which the rebalance started. */
   readonly number: Epoch;
-  /** The epoch of its newest plan. */
+  /** The epoch in which the rebalance was last planned. */
   readonly planned: Epoch;
   /** Prime: the servers count what they will send. Move: they send it. Done: all counts match. */
   readonly phase: ChangePhase;
-  /** True if it is being rolled back: the buckets return to their previous servers. */
+  /** True if the rebalance is being rolled back: the buckets return to their previous servers. */
   readonly cancelled: boolean;
   readonly replicasPlanned: number;
   readonly replicasMoved: number;
-  /** Fewest replicas that any plan with the same loads could move. */
+  /**
+   * Fewest replicas that must move to give each server its planned number, for comparison with
+   * `replicasPlanned`.
+   */
   readonly replicasLeast: number;
-  /** Records and bytes that the servers expected to send when it started. */
+  /** Records and bytes that the servers expected to send when the rebalance started. */
   readonly recordsExpected: number;
   readonly bytesExpected: number;
   /** Records as counted by the senders, and by the receivers. */
@@ -90,7 +120,7 @@ export interface ViewChange {
   readonly bytesSent: number;
   /** Start time on the view leader's wall clock, ms. Only for display. */
   readonly beganAtMs: number;
-  /** Finish time; 0 while it runs. */
+  /** Finish time on the view leader's wall clock, ms; 0 while the rebalance runs. */
   readonly endedAtMs: number;
 }
 
@@ -121,29 +151,44 @@ export interface ViewParameters {
   readonly shardCount: number;
   /** How servers are spread over shards: `even` or `seeded`. */
   readonly shardSpread: string;
-  /** See `replication/primary-lease.ts`. `graceMs` exceeds `leaseMs` by the clock drift bound. */
+  /**
+   * A primary's lease lasts `leaseMs`. A new primary waits `graceMs` for the old lease to expire,
+   * which is longer by the bound on clock drift.
+   */
   readonly leaseMs: number;
   readonly graceMs: number;
-  /** Bytes per second that one server may fetch for a move; 0: adapts to the clients' latency. */
+  /**
+   * Bytes per second that one server may fetch in a rebalance; 0: the rate adapts to the latency of
+   * commits.
+   */
   readonly rebalanceRateBytes: number;
-  /** Buckets are not moved between servers; lost replicas are still rebuilt. */
+  /** If true, buckets are not moved between servers; lost replicas are still rebuilt. */
   readonly rebalancePaused: boolean;
   /** A replica counts as slow once commits wait this long for it, ms; 0 disables the detection. */
   readonly slowAfterMs: number;
-  /** `Namespace.maxBytes` of the namespace `default`, which views do not list. */
+  /**
+   * Quota of the namespace `default`, bytes. It is here because `View.namespaces` does not list
+   * that one.
+   */
   readonly defaultMaxBytes?: number;
-  /** New versions, and the revisions of new namespaces, exceed this (B1, D6). It never falls. */
+  /**
+   * New versions, and the revisions of new namespaces, exceed this. A restore or a data loss raises
+   * it, so that none is used twice (B1, D6). It never falls.
+   */
   readonly versionFloor?: number;
   /** Time of the last successful backup, in ms since 1970. */
   readonly backupMs?: number;
   /**
-   * All replicas have absorbed the causal writes of the servers that were removed up to this epoch:
-   * see `absorption.ts`.
+   * Servers removed up to this epoch need no entry in version vectors any more, because all
+   * replicas have their causal writes (have absorbed them): see `absorption.ts`.
    */
   readonly absorbedEpoch?: Epoch;
-  /** See `protocolOf`. */
+  /** The protocol version that the cluster uses; if absent, the first. */
   readonly protocol?: number;
-  /** True in the view for a user that sees only its own namespaces: see `visibility.ts`. */
+  /**
+   * True if this copy of the view is filtered for a user who may see only some namespaces: see
+   * `visibility.ts`.
+   */
   readonly partial?: boolean;
 }
 
@@ -153,9 +198,9 @@ export interface View {
   readonly epoch: Epoch;
   readonly parameters: ViewParameters;
   readonly members: ReadonlyMap<Ordinal, Member>;
-  /** For each bucket, the row of its log; empty until the cluster is founded. */
+  /** For each bucket, the entry of its log; empty until the buckets are first placed. */
   readonly rows: readonly LogRow[];
-  /** The same rows, by log id. */
+  /** The same entries as in `rows`, by log id. */
   readonly logs: ReadonlyMap<LogId, LogRow>;
   readonly change: ViewChange;
   /** Namespaces by number, except `default`. */
@@ -201,7 +246,7 @@ export interface ViewDelta {
   readonly toEpoch: Epoch;
   readonly parameters: ViewParameters | null;
   readonly members: readonly Member[];
-  /** Logs that are new or changed. A new log takes its buckets from others, and replaces them. */
+  /** Logs that are new or changed. A new log replaces the logs that had its buckets. */
   readonly rows: readonly LogRow[];
   readonly change: ViewChange | null;
   /** All namespaces; null: unchanged. */
@@ -239,8 +284,9 @@ export function applyDelta(view: View, delta: ViewDelta): View | null {
 }
 
 /**
- * Drops removed servers whose writes are absorbed, except the last `KEPT_REMOVED`. Those that a row
- * names stay, and so does the highest ordinal, because new ordinals continue from it.
+ * Drops removed servers from the view once all replicas have their causal writes, except the last
+ * `KEPT_REMOVED`. Servers that a log's entry still names stay, and so does the highest server
+ * number (ordinal), because new numbers continue from it.
  */
 function forgetRemoved({
   members,
@@ -262,9 +308,11 @@ function forgetRemoved({
 
 /** Bounds that describe the removed servers which a view no longer lists. */
 interface Forgotten {
-  /** All of them have a lower ordinal than this. */
+  /** Every server that the view no longer lists has a lower number (ordinal) than this. */
   readonly highest: Ordinal;
-  /** All of them were removed before this epoch; 0 if there are none. */
+  /**
+   * Every server that the view no longer lists was removed before this epoch; 0 if there are none.
+   */
   readonly before: Epoch;
 }
 
@@ -296,13 +344,16 @@ export function isForgotten(view: Pick<View, 'members'>, server: Ordinal): boole
   return mayHaveForgotten(view) && server < forgottenIn(view).highest;
 }
 
-/** Returns an epoch by which the server was removed; 0 if it was not. */
+/** Returns an epoch at or before which the server was removed from the cluster; 0 if it was not. */
 export function removedBy(view: View, server: Ordinal): Epoch {
   if (!isForgotten(view, server)) return view.members.get(server)?.givenUp ?? 0;
   return Math.min(forgottenIn(view).before, view.parameters.absorbedEpoch ?? 0);
 }
 
-/** Deletes the entries of forgotten servers. Call with each new view, for every table by server. */
+/**
+ * Deletes the entries of servers that the view no longer lists. Call with each new view, for every
+ * map or set that is keyed by server.
+ */
 export function dropForgotten(
   view: Pick<View, 'members'>,
   ...tables: (Map<Ordinal, unknown> | Set<Ordinal>)[]
@@ -312,7 +363,10 @@ export function dropForgotten(
   }
 }
 
-/** Builds the tables by bucket and by log from changed rows. Null if a bucket has no log. */
+/**
+ * Builds a view's indexes of logs, by bucket and by log id, from the previous index and the changed
+ * logs. Null if a bucket has no log.
+ */
 export function tableOf(
   changed: Iterable<LogRow>,
   before: readonly LogRow[] = [],
@@ -335,14 +389,14 @@ export function bucketsIn(rows: Iterable<LogRow>): number {
   return sum;
 }
 
-/** The target of each bucket of these logs. */
+/** Returns, for each bucket of these logs, the servers that should hold it. */
 export function targetsIn(rows: Iterable<LogRow>): (readonly Ordinal[])[] {
   const table: (readonly Ordinal[])[] = [];
   for (const { buckets, target } of rows) for (const bucket of buckets) table[bucket] = target;
   return table;
 }
 
-/** The primary of a bucket, or undefined before the cluster is founded. */
+/** The primary of a bucket, or undefined until the buckets are first placed. */
 export function primaryOf(view: View, bucket: BucketId): Ordinal | undefined {
   return view.rows[bucket]?.replicas[0];
 }
@@ -352,12 +406,18 @@ export function protocolOf({ parameters }: Pick<View, 'parameters'>): number {
   return parameters.protocol ?? FIRST_PROTOCOL;
 }
 
-/** True when the cluster neither waits for the server any more nor accepts its messages. */
+/**
+ * True if the server was removed from the cluster, which then neither waits for it nor accepts its
+ * messages.
+ */
 export function isGivenUp(view: View, server: Ordinal): boolean {
   return removedBy(view, server) > 0;
 }
 
-/** Returns the members that have not left. One that is down may be partitioned, and still serve. */
+/**
+ * Returns the servers that have not left the cluster. That includes down ones, which may only be
+ * partitioned, and still serve.
+ */
 export function remainingMembers({ members }: View): Member[] {
   return Array.from(members.values()).filter((member) => !hasLeft(member));
 }
@@ -366,22 +426,31 @@ export function isUp(view: View, server: Ordinal): boolean {
   return view.members.get(server)?.state === MemberState.Up;
 }
 
-/** True when the log has all its replicas, and is only to be moved. */
+/**
+ * True if the log has its full number of replicas, so its learners only move data and replace no
+ * lost copy.
+ */
 export function onlyMoves(row: LogRow): boolean {
   return row.replicas.length >= row.target.length;
 }
 
-/** True while copies that only move must wait: the view change has not started, or is paused. */
+/**
+ * True while copies that replace no lost replica must wait, because the rebalance is paused or
+ * still counts its data.
+ */
 export function movesWait({ parameters, change }: View): boolean {
   return parameters.rebalancePaused || change.phase === ChangePhase.Prime;
 }
 
-/** Learners of a row: targets that are not replicas yet. */
+/** Returns the learners of a log: the servers that should hold it, but are not in sync yet. */
 export function learnersOf(row: LogRow): Ordinal[] {
   return row.target.filter((ordinal) => !row.replicas.includes(ordinal));
 }
 
-/** True if the server is a learner that the running view change has added to the log. */
+/**
+ * True if the server is a learner that the running rebalance has added to the log, not a former
+ * replica that catches up.
+ */
 export function isNewTo({ replicas, target, before }: LogRow, server: Ordinal): boolean {
   if (before.length === 0 || before.includes(server)) return false;
   return target.includes(server) && !replicas.includes(server);

@@ -14,7 +14,10 @@ import { RangeIndex } from './range-index.js';
 import { bytesOfRanges, covers, inside, meets, type RangeList } from '../records/range-lists.js';
 import { getOrAdd } from '../common/get-or-add.js';
 
-/** Transactions of a namespace that are kept for watchers. Older ones are read from the store. */
+/**
+ * Number of recent transactions of a namespace that stay in memory for watchers. Older ones are
+ * read from the store.
+ */
 const KEPT_CHANGES = 4096;
 
 /** The last transactions of a namespace, or entries of a log, without gaps. */
@@ -48,12 +51,12 @@ export interface Watcher {
   readonly operation: Operation;
   readonly space: Space;
   readonly range: KeyRange;
-  /** The watcher's position: it needs no change up to this revision. */
+  /** The watcher's position: it needs only changes after this revision. */
   after: Revision;
   readonly untilMs: number;
   /** True if the answer also has the versions that each transaction replaced. */
   readonly wantsPrevious?: boolean;
-  /** The parts of the range that it needs. Default: all. */
+  /** If set, the watcher gets only changes of keys in these parts of `range`. */
   readonly within?: RangeList | undefined;
 }
 
@@ -77,20 +80,31 @@ export function bytesOfChange({ versions, deleted }: Change): number {
   return countedBytes(versions) + (deleted === undefined ? 0 : bytesOfRanges(deleted));
 }
 
-/** A watched range is kept for this time after its last request's wait expires, ms. */
+/**
+ * A watched range stays in the index for this time after its last long poll has expired, ms, in
+ * case the client polls again.
+ */
 const KEPT_MS = 5000;
-/** Most revisions that are recorded for one range. */
+/** For each watched range, at most this many revisions that changed it are remembered. */
 const MOST_NOTED = 128;
-/** Most ranges without a waiting request that record one transaction. Further ones are removed. */
+/**
+ * One transaction is recorded in at most this many watched ranges that have no waiting request.
+ * Further such ranges are dropped, to bound its cost.
+ */
 const MOST_IDLE = 256;
-/** Estimated memory of a range with `MOST_NOTED` revisions, excluding its keys. */
+/**
+ * Estimated bytes of memory for a watched range with `MOST_NOTED` revisions, excluding its keys.
+ */
 const RANGE_BYTES = 500 + 8 * MOST_NOTED;
 
-/** A range that is watched. All its watchers share it, and it stays between their requests. */
+/**
+ * A watched key range. All watchers of the same range share this object, and it outlives their
+ * requests.
+ */
 interface WatchedRange {
   readonly range: KeyRange;
   waiting: Watcher[];
-  /** The revisions of all transactions after `since` that changed its keys, in order. */
+  /** The revisions of all transactions after `since` that changed keys of the range, in order. */
   readonly changed: Revision[];
   since: Revision;
   untilMs: number;
@@ -134,7 +148,7 @@ export function pageOf(
 export class Watchers implements Cache {
   bytes = 0;
   private readonly spaces = new Map<Key, Watched>();
-  /** Number of requests that wait. */
+  /** Number of long polls that wait for a change. */
   private waiting = 0;
   /** The recent transactions of each namespace, by its prefix. */
   private readonly recent = new Map<Key, RecentChanges>();
@@ -148,7 +162,10 @@ export class Watchers implements Cache {
     return this.waiting > 0;
   }
 
-  /** True once the namespace was watched. From then on `onCommitted` needs its transactions. */
+  /**
+   * True once the namespace was watched. From then on, each of its transactions must be passed to
+   * `onCommitted`.
+   */
   follows(prefix: Key): boolean {
     return this.spaces.has(prefix);
   }
@@ -161,14 +178,18 @@ export class Watchers implements Cache {
     this.waiting += 1;
   }
 
-  /** Records a committed transaction. Calls `tell` for each watcher of its keys, or defers it. */
+  /**
+   * Records a committed transaction, and calls `tell` for each watcher of its keys. Once this
+   * batch's work budget is used up, the remaining watchers are deferred.
+   */
   onCommitted(prefix: Key, change: Change, tell: (watcher: Watcher, change: Change) => void): void {
     const watched = this.spaces.get(prefix);
     if (watched === undefined) return;
     this.recentIn(prefix).add(change);
     const { revision } = change;
     let idle = 0;
-    // Records it in all ranges first, because `tell` may route a watcher again.
+    // Records the revision in all affected ranges before any watcher is answered, because `tell`
+    // may submit a watcher's request again, which reads these records.
     const found = watched.byKey.concernedBy(change).filter((one) => {
       const { changed } = one;
       if (revision <= (changed.at(-1) ?? one.since)) return false;
@@ -215,7 +236,7 @@ export class Watchers implements Cache {
     return changed.slice(changed.findLastIndex((revision) => revision <= after) + 1);
   }
 
-  /** Returns a transaction, if it is kept. */
+  /** Returns the namespace's transaction with this revision, if it is still in memory. */
   at(prefix: Key, revision: Revision): Change | undefined {
     const { changes = [] } = this.recent.get(prefix) ?? {};
     return changes[revision - (changes[0]?.revision ?? 0)];
@@ -245,7 +266,8 @@ export class Watchers implements Cache {
       }
     }
     for (const watcher of due) {
-      // No transaction up to here changed its keys.
+      // The watcher was not woken, so no transaction so far changed its keys, and its position
+      // moves to the newest revision.
       const { revision = 0 } = this.recent.get(watcher.space.prefix)?.changes.at(-1) ?? {};
       watcher.after = Math.max(watcher.after, revision);
     }
@@ -265,7 +287,7 @@ export class Watchers implements Cache {
     return all;
   }
 
-  /** Like `end`, for one namespace. */
+  /** Removes and returns the watchers of one namespace, and forgets its transactions. */
   forget(prefix: Key): Watcher[] {
     const watched = this.spaces.get(prefix);
     const all = Array.from(watched?.byName.values() ?? []).flatMap((one) => {
@@ -279,7 +301,7 @@ export class Watchers implements Cache {
     return all;
   }
 
-  /** Removes ranges without a waiting request. */
+  /** Frees memory down to `bytes`, by dropping watched ranges that have no waiting request. */
   shrinkTo(bytes: number): void {
     for (const watched of this.spaces.values()) {
       for (const one of watched.byName.values()) {
@@ -297,7 +319,10 @@ export class Watchers implements Cache {
     return getOrAdd(this.spaces, prefix, () => ({ byName: new Map(), byKey: new RangeIndex() }));
   }
 
-  /** Returns the range of a watcher. A new range records the transactions after `newest`. */
+  /**
+   * Finds or creates the shared entry for a watcher's key range. A new one records the transactions
+   * after `newest`.
+   */
   private rangeFor({ space, range, untilMs }: Watcher, newest: Revision): WatchedRange {
     const { byName, byKey } = this.watchedIn(space.prefix);
     const name = nameOf(range);
@@ -335,7 +360,10 @@ function nameOf({ start, end }: KeyRange): string {
   return `${start.length} ${start}${end}`;
 }
 
-/** Estimates the memory of a range. Its keys count twice, because its name repeats them. */
+/**
+ * Estimates the bytes of memory for a watched range. Its keys count twice, because the name under
+ * which it is indexed repeats them.
+ */
 function memoryOfRange({ start, end }: KeyRange): number {
   return RANGE_BYTES + 2 * (start.length + end.length);
 }

@@ -57,15 +57,24 @@ import { sized } from '../test-sizes.js';
 export interface EngineSettings {
   /** Memory for rows that were recently read or written, in bytes. See `RowMemory`. */
   readonly memoryBytes: number;
-  /** Memory for rows before they go into a table file, in bytes; up to twice as much is used. */
+  /** Size of LevelDB's memtable, in bytes; up to twice as much is used. */
   readonly writeBufferBytes: number;
-  /** A value file is complete when its values have this size before compression. */
+  /**
+   * Large values are stored in files outside LevelDB. A new file is started after this many bytes,
+   * before compression.
+   */
   readonly valueFileBytes: number;
-  /** Memory for verified blocks of tables, in bytes. */
+  /** Size of LevelDB's cache of table blocks whose checksums are verified, in bytes. */
   readonly blockBytes: number;
-  /** Memory for the indexes and filters of open tables. A read of another table loads both. */
+  /**
+   * Memory for the indexes and Bloom filters of open LevelDB tables, in bytes. Reading a table that
+   * is not open loads both.
+   */
   readonly openTableBytes: number;
-  /** See `StorageSettings.trustsTables`. */
+  /**
+   * True to skip LevelDB's checksums, to salvage damaged tables. Reads may then return older
+   * values.
+   */
   readonly trustsTables?: boolean;
 }
 
@@ -78,7 +87,10 @@ export const DEFAULT_ENGINE_SETTINGS: EngineSettings = {
 };
 
 export interface EnginePorts {
-  /** Called once. Nothing more is written afterwards; the process must exit. */
+  /**
+   * Called once, when a write has failed. Nothing more is written afterwards; the process must
+   * exit.
+   */
   readonly onFatal: (error: StorageError) => void;
   /** Records the last written batch outside LevelDB. Without it, lost batches are not detected. */
   readonly mark?: BatchMark;
@@ -90,22 +102,35 @@ export interface EnginePorts {
  */
 const DRAIN_DELAY_MS = sized('layerMs', 30_000);
 const DRAIN_BYTES = sized('layer', 8 * 1024 * 1024);
-/** Once this many bytes are buffered, the running drain no longer pauses for clients. */
+/**
+ * Writing the buffer to LevelDB normally pauses to leave time for clients. It stops pausing once
+ * this many new bytes are buffered.
+ */
 const BEHIND_BYTES = (3 / 8) * DRAIN_BYTES;
 
-/** Tombstones that a scan's first attempt copies from the layers, per record of its page. */
+/**
+ * A scan's first attempt copies this many tombstones from the write buffers for each record that it
+ * is to return.
+ */
 const DELETES_PER_RECORD = 16;
-/** Most tombstones in the layers that the first read of a page skips: about 30 ms of work. */
+/**
+ * Most tombstones in the write buffers that a scan skips before it returns an empty page: about 30
+ * ms of work.
+ */
 const MANY_DELETES = sized('layerDeletes', 4096);
 /**
- * Fraction of a bulk page that may come from the layers; the page is shorter if they have more. The
- * layers hold few of all records, so copying a whole page of them would mostly be wasted.
+ * Fraction of a bulk scan's page that may come from the write buffers; the page is shorter if they
+ * have more. They hold few of all records, so copying a whole page from them would mostly be
+ * wasted.
  */
 const BULK_FROM_LAYERS = 1 / 8;
 
 const TABLE_BYTES = sized('table', 4 * 1024 * 1024);
 const BLOCK_BYTES = sized('block', 4096);
-/** Level 1 grows to this number of write buffers, which is what a compaction of level 0 adds. */
+/**
+ * LevelDB's level 1 may grow to this many times the memtable's size, which is what one compaction
+ * of level 0 adds.
+ */
 const FIRST_LEVEL_BUFFERS = 4;
 
 /**
@@ -115,23 +140,23 @@ const FIRST_LEVEL_BUFFERS = 4;
  */
 const USUAL_NEW_TABLES = 8;
 
-/** Space that a row takes in a table, beyond the key and the value of its record. */
+/** Bytes that a record takes in a LevelDB table, beyond its key and value. */
 const ROW_BYTES = 32;
 
 /** The space that an engine takes on the disk. */
 export interface EngineSpace {
   /** Size of LevelDB's files. */
   readonly tableBytes: number;
-  /** Size that these would have without garbage and without compression. */
+  /** Size that LevelDB's files would have without garbage and without compression. */
   readonly neededBytes: number;
-  /** Size of the value files. */
+  /** Size of the files outside LevelDB that hold large values. */
   readonly valueBytes: number;
 }
 
 interface Waiter {
-  /** Number of the layer that must be written. */
+  /** Number of the write buffer (layer) that must be in LevelDB before the wait is over. */
   readonly layer: number;
-  /** False if the drain may pause, so that it does not slow clients. */
+  /** False if writing to LevelDB may pause, so that it does not slow clients. */
   readonly isUrgent: boolean;
   readonly resolve: () => void;
   readonly reject: (error: Error) => void;
@@ -139,7 +164,7 @@ interface Waiter {
 
 /** Size and version of a record in LevelDB that a write replaces. It may be damaged. */
 interface Below {
-  /** Null if there is no record. */
+  /** Bytes of key and value; null if there is no record. */
   readonly size: number | null;
   /** 0 if there is no record, or if it is damaged. */
   readonly version: Version;
@@ -154,26 +179,35 @@ const NOTHING: Below = { size: null, version: 0 };
  */
 export class Engine implements StateStore {
   readonly housekeeping: Housekeeping;
-  /** The layer that receives new writes. */
+  /** The write buffer (layer) that receives new writes. */
   private active = new Layer();
-  /** The layer that is being written; older than `active`. */
+  /** The write buffer (layer) that is being written to LevelDB; older than `active`. */
   private draining = new Layer();
-  /** Delays the next drain, so that more writes share it; null if no drain is scheduled. */
+  /**
+   * Delays writing the buffer to LevelDB, so that more writes share the batch; null if none is
+   * scheduled.
+   */
   private timer: NodeJS.Timeout | null = null;
   private writing = false;
-  /** Number of layers whose drain has started. */
+  /** Number of write buffers (layers) that were or are being written to LevelDB. */
   private layersTaken = 0;
-  /** Total `cost` of the layers in `layersTaken`. */
+  /** Total `Layer.cost`, roughly bytes, of the write buffers handed to LevelDB so far. */
   private bytesTaken = 0;
-  /** Total `largeBytes` of the layers in `layersTaken`. */
+  /** Total bytes of large values in the write buffers handed to LevelDB so far. */
   private largeTaken = 0;
-  /** Total number of rows of the layers in `layersTaken`. */
+  /** Total number of rows in the write buffers handed to LevelDB so far. */
   private rowsTaken = 0;
-  /** Number of rows at which a layer is drained early: see `mostLayerRows`. `space` updates it. */
+  /**
+   * Number of rows at which the write buffer goes to LevelDB early, to bound the lookups of a
+   * replay after a crash. `space` updates it.
+   */
   private mostRows = Infinity;
-  /** End of the write-ahead log when `active` was created. */
+  /** End of the write-ahead log when the current write buffer was created. */
   private layerLogEnd = 0;
-  /** Timer that resumes the background work deferred at the start, or null: see `deferralMs`. */
+  /**
+   * Timer that starts compactions and other background work, which a large store defers after a
+   * start; null once they run.
+   */
   private deferral: NodeJS.Timeout | null = null;
   private waiting: Waiter[] = [];
   /** The current record counts, by bucket. */
@@ -181,16 +215,25 @@ export class Engine implements StateStore {
     { length: BUCKETS },
     (): BucketCounts | undefined => undefined,
   );
-  /** Cache of `editionsOf` until the next drain or clear, by a log's immutable list of buckets. */
+  /**
+   * Cache of `editionsOf`, by a log's list of buckets. It is reset when a write buffer goes to
+   * LevelDB, or a bucket is cleared.
+   */
   private editions = new WeakMap<readonly BucketId[], State['editions']>();
   private readonly turns = new TurnQueue();
   private readonly stored: StoredRows;
   private readonly loader: RowLoader;
   private readonly snapshots: Snapshots;
   private readonly tallies = new Tallies();
-  /** Running digests, oldest first. Each holds a LevelDB snapshot. */
+  /**
+   * Running scans that hash the records of buckets (digests), oldest first. Each holds a LevelDB
+   * snapshot.
+   */
   private readonly digests = new Set<Digest>();
-  /** `longestDigestMs` when the last digest finished. */
+  /**
+   * The longest time for which a digest had held its LevelDB snapshot when the last one
+   * finished, ms.
+   */
   private endedDigestMs = 0;
   private failure: StorageError | null = null;
 
@@ -223,14 +266,18 @@ export class Engine implements StateStore {
     }
   }
 
-  /** Throws StorageError; IN_USE if another process has the directory open. */
+  /**
+   * Opens the engine in a directory. Throws StorageError, with IN_USE if another process has it
+   * open.
+   */
   static async open(
     directory: string,
     settings: EngineSettings,
     ports: EnginePorts,
   ): Promise<Engine> {
     const database: Database = new ChainedLevel(directory, ports.mark, {
-      // Halves what the engine writes when it merges tables, which delays the log on the same disk.
+      // Compression halves the bytes that compactions write, which delay the write-ahead log on the
+      // same disk.
       compression: true,
       cacheSize: settings.blockBytes,
       maxFileSize: TABLE_BYTES,
@@ -267,7 +314,7 @@ export class Engine implements StateStore {
     this.stored.resume();
   }
 
-  /** Approximate memory of the rows that are not in the engine yet. */
+  /** Approximate bytes of the buffered writes that are not in LevelDB yet. */
   get overlayBytes(): number {
     return this.active.bytes + this.draining.bytes;
   }
@@ -293,26 +340,33 @@ export class Engine implements StateStore {
   /** How far compactions are behind, in tables of level 0; 0 while they keep up. */
   get backlog(): number {
     const { database } = this;
-    // Counting takes LevelDB's mutex, so the common case avoids it.
+    // An exact count of the level 0 tables takes LevelDB's mutex, so a cached count is checked
+    // first.
     if (database.newTables <= USUAL_NEW_TABLES) return 0;
     const tables = database.countNewTables() - USUAL_NEW_TABLES;
     return tables > 0 ? tables + this.overlayBytes / DEFAULT_ENGINE_SETTINGS.writeBufferBytes : 0;
   }
 
   /**
-   * `Layer.cost` of all rows that were ever added to a layer. A key that is overwritten counts
-   * once for each layer.
+   * Total `Layer.cost`, roughly bytes, of all rows that were ever buffered. A key that is
+   * overwritten counts once for each write buffer.
    */
   get layeredBytes(): number {
     return this.bytesTaken + this.active.cost;
   }
 
-  /** Number of the rows in `layeredBytes`. */
+  /**
+   * Number of all rows that were ever buffered. A key that is overwritten counts once for each
+   * write buffer.
+   */
   get layeredRows(): number {
     return this.rowsTaken + this.active.added;
   }
 
-  /** The part of `layeredBytes` in large values, which go to value files instead of tables. */
+  /**
+   * Bytes of all large values that were ever buffered. They go to separate files instead of
+   * LevelDB's tables.
+   */
   get layeredLargeBytes(): number {
     return this.largeTaken + this.active.largeBytes;
   }
@@ -339,7 +393,7 @@ export class Engine implements StateStore {
     return this.loader.warm(row);
   }
 
-  /** See `Outbox.fetch`. */
+  /** Loads records from disk into memory in the background, so that later reads do not block. */
   fetch(rows: readonly NeededRow[], isUrgent: boolean): Promise<void> {
     return this.loader.fetch(rows, isUrgent);
   }
@@ -365,7 +419,8 @@ export class Engine implements StateStore {
     }
     const grown = memory.append(place, key, value, version);
     if (grown !== place) {
-      // Charges the whole new allocation, because a history block may be closed before it is full.
+      // The row has moved to a larger allocation. All of it counts as buffered, because the block
+      // of history that it holds may never be filled.
       active.bytes += memory.memoryOf(grown);
       active.appendedBytes += memory.memoryOf(grown);
     }
@@ -406,7 +461,10 @@ export class Engine implements StateStore {
     return before;
   }
 
-  /** Counts a write over a record of size `before`, and adds its row to the active layer. */
+  /**
+   * Updates the counts after a write, and adds its row to the write buffer. `before`: bytes of the
+   * replaced record, or null.
+   */
   private note(bucket: BucketId, key: Key, place: RowPlace, before: number | null): void {
     const { memory } = this;
     const size = memory.size(place);
@@ -433,7 +491,10 @@ export class Engine implements StateStore {
     this.memory.prefetch(needed);
   }
 
-  /** Returns the current counts. The object changes with the next write. */
+  /**
+   * Returns the current number of records and bytes in a bucket. The object changes with the next
+   * write.
+   */
   counts(bucket: BucketId): RecordCounts {
     return this.current[bucket]?.total ?? NO_COUNTS;
   }
@@ -446,23 +507,28 @@ export class Engine implements StateStore {
     return (this.current[bucket] ??= new BucketCounts());
   }
 
-  /** See `Outbox.scan`. Rejects with DamagedBucket. */
+  /**
+   * Reads one page of records in key order, including buffered writes. Rejects with DamagedBucket.
+   */
   async scan(request: PageRequest): Promise<ScanPage> {
     const { isBulk = false, isHead = false } = request;
     const sorted = request.mayWait === true ? this.sortForScan(request.buckets) : null;
     if (sorted !== null) await sorted;
     const part = isBulk ? BULK_FROM_LAYERS : 1;
     const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
-    // Counts and expiry sweeps yield to each other. Moves have their own rate limit.
+    // Bulk scans without values (counts, and searches for expired keys) take turns on the event
+    // loop. Copies to other servers need not, as they have their own rate limit.
     const turn = isBulk && isHead ? this.turns.next : undefined;
     const source = isBulk && !isHead ? {} : { shared: this.shared };
-    // Copies few tombstones at first. Otherwise a page's cost would grow with the layers' size.
+    // Copies only a few tombstones from the write buffers at first, and more on each retry.
+    // Otherwise a page's cost would grow with the buffers' size.
     const first = Math.min(MANY_DELETES, DELETES_PER_RECORD * (request.records + 1));
     for (let deletes = first; ; deletes *= 8) {
       const merge = this.merge(copied, deletes, source);
       const page = await pageOf(merge, request, turn);
       if (page.records.length > 0 || !page.more) return page;
-      // Drains the tombstones, because LevelDB skips them many times faster than the layers do.
+      // Writes a buffer with many tombstones to LevelDB now, because scans skip them many times
+      // faster there.
       if (merge.isCut && deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
       if (page.passed !== undefined && (!merge.isCut || deletes >= MANY_DELETES)) return page;
     }
@@ -474,7 +540,8 @@ export class Engine implements StateStore {
    */
   sortForScan(buckets: readonly BucketId[]): Promise<void> | null {
     const rows = this.draining.unordered(buckets) + this.active.unordered(buckets);
-    // Writes may arrive faster than they are sorted, so the number of turns has a limit.
+    // Writes may arrive faster than they are sorted, so sorting stops after twice the slices that
+    // the present rows need.
     return rows > SORTED_AT_ONCE ? this.sort(buckets, (2 * rows) / SORTED_AT_ONCE) : null;
   }
 
@@ -487,7 +554,10 @@ export class Engine implements StateStore {
     }
   }
 
-  /** See `Outbox.keep`. */
+  /**
+   * Adds the current state of these buckets, plus `writes`, to the named snapshot, for a limited
+   * time. A repeated call is ignored.
+   */
   keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[] = []): void {
     if (this.snapshots.has(snapshot, buckets[0]!)) return;
     this.snapshots.keep(snapshot, buckets, this.stateOf(buckets), writes);
@@ -502,7 +572,10 @@ export class Engine implements StateStore {
     return this.snapshots.read(request);
   }
 
-  /** See `Outbox.digest`. */
+  /**
+   * Hashes the keys, versions and values of these buckets as they are at the call, so that replicas
+   * can be compared.
+   */
   async digest(buckets: readonly BucketId[], options: DigestOptions): Promise<Required<Digested>> {
     const { purpose, start } = options;
     const pauseAfter = purpose === 'release' ? () => 0 : this.housekeeping.pauseAfter;
@@ -534,13 +607,19 @@ export class Engine implements StateStore {
     return { digests: buckets.map((bucket) => digest.digestOf(bucket)), end, records, damage };
   }
 
-  /** The longest time for which a digest has held its snapshot, running digests included. */
+  /**
+   * The longest time for which hashing buckets has held a LevelDB snapshot, ms, including runs in
+   * progress.
+   */
   get longestDigestMs(): number {
     const [oldest] = this.digests;
     return Math.max(this.endedDigestMs, oldest ? performance.now() - oldest.beganMs : 0);
   }
 
-  /** Compares the records that a full pass found with the count. Returns null if they match. */
+  /**
+   * Compares the number of records that a full scan of a bucket found with its stored count.
+   * Returns the damage, or null if they match.
+   */
   private checkCounts(
     bucket: BucketId,
     { counts, isIntact }: Tally,
@@ -566,7 +645,10 @@ export class Engine implements StateStore {
     return new Merge(this.database, this.values, source, request);
   }
 
-  /** Finds the buckets that have valid rows, and copies all writes that these rows may lack. */
+  /**
+   * Captures the buckets for a snapshot: which of them have rows in LevelDB, and a copy of their
+   * buffered writes.
+   */
   private stateOf(buckets: readonly BucketId[]): State {
     const lists = [this.draining, this.active].flatMap((layer) =>
       buckets.map((bucket) => layer.buckets.get(bucket)?.rows ?? []),
@@ -580,7 +662,7 @@ export class Engine implements StateStore {
     const { active, draining, stored } = this;
     const editions = new Map<BucketId, number>();
     for (const bucket of buckets) {
-      // Skips empty buckets, because searching their rows would find nothing.
+      // Leaves out empty buckets, so that scans do not search LevelDB for them.
       if (this.counts(bucket).records === 0 || !stored.has(bucket)) continue;
       if (active.isCleared(bucket) || draining.isCleared(bucket)) continue;
       editions.set(bucket, stored.edition(bucket));
@@ -590,8 +672,8 @@ export class Engine implements StateStore {
   }
 
   /**
-   * Resolves when everything written before the call is in LevelDB; rejects on failure. Unless it
-   * is urgent, the drain pauses for clients, and takes up to five times as long.
+   * Resolves when everything written before the call is in LevelDB; rejects on failure. Unless
+   * `isUrgent`, the writing pauses for clients, and takes up to five times as long.
    */
   settled(isUrgent = true): Promise<void> {
     if (this.failure !== null) return Promise.reject(this.failure);
@@ -604,9 +686,9 @@ export class Engine implements StateStore {
   }
 
   /**
-   * Makes all rows written before the call durable. Then writes in one batch `metas` (null
-   * deletes), the view, the position where a replay of the log must start, and the end of the log.
-   * Resolves to the size of that batch.
+   * Makes all rows written before the call durable. Then writes in one batch the replicas' states
+   * (`metas`; null deletes one), the view, the position where a replay of the write-ahead log must
+   * start, and that log's end. Resolves to the bytes of that batch.
    */
   async checkpoint(
     metas: ReadonlyMap<PlaceId, ReplicaMeta | null>,
@@ -625,13 +707,16 @@ export class Engine implements StateStore {
     return bytes;
   }
 
-  /** Sets the function that returns how far the log is durable. */
+  /** Sets the function that returns the position up to which the write-ahead log is durable. */
   follow(end: () => number): void {
     this.stored.logEnd = end;
     this.layerLogEnd = end();
   }
 
-  /** Makes later rows depend on the log as it is now: see `StoredRows.needsLogEnd`. */
+  /**
+   * Stores the write-ahead log's current end with the next rows, so that a start with a shorter log
+   * fails. These rows belong to an unfinished copy, which such a log would show as complete.
+   */
   pinLogEnd(): void {
     this.stored.needsLogEnd = true;
   }
@@ -641,12 +726,18 @@ export class Engine implements StateStore {
     return tablesOf(this.database);
   }
 
-  /** See `removeReplacedTables`. */
+  /**
+   * Deletes the table files that a compaction has replaced, but that LevelDB kept because a scan
+   * was reading them.
+   */
   removeReplacedTables(): Promise<void> {
     return removeReplacedTables(this.database);
   }
 
-  /** See `growthBytes`. */
+  /**
+   * Returns the free bytes that LevelDB may need to store `comingBytes` of new rows, including its
+   * compactions.
+   */
   growthBytes(comingBytes: number): number {
     return growthBytes(this.database, comingBytes, this.bytesTaken);
   }
@@ -672,7 +763,7 @@ export class Engine implements StateStore {
 
   /**
    * Frees the space of deleted and replaced records until `isDone`. Returns false if the engine had
-   * too little space to work in. `isThorough`: see `compactRows`.
+   * too little space to work in. `isThorough`: also rewrites tables that no newer rows overlap.
    */
   async compact(isDone: () => boolean, isThorough: boolean): Promise<boolean> {
     try {
@@ -710,7 +801,10 @@ export class Engine implements StateStore {
     return { size: recordBytes(rowKey, row), version: recordVersion(rowKey, row) };
   }
 
-  /** Starts or schedules a drain. Larger batches cost less, as each also stores bucket counts. */
+  /**
+   * Starts or schedules writing the buffer to LevelDB. Waiting makes batches larger, which is
+   * cheaper, because each also stores the buckets' counts.
+   */
   private startDrain(): void {
     if (this.writing || this.failure !== null) return;
     if (this.urgent) {
@@ -735,7 +829,10 @@ export class Engine implements StateStore {
     return loggedRows(active.added, active.cost, logBytes) >= mostRows;
   }
 
-  /** True if a drain must continue without pauses. */
+  /**
+   * True if writing the buffer to LevelDB must not pause for clients, because new writes pile up or
+   * a caller waits urgently.
+   */
   private get isBehind(): boolean {
     if (this.hasManyRows) return true;
     return this.active.bytes >= BEHIND_BYTES || this.waiting.some(({ isUrgent }) => isUrgent);
@@ -788,7 +885,7 @@ export class Engine implements StateStore {
   }
 }
 
-/** Throws DamagedBucket for a `damageMark`. */
+/** Returns the record. Throws DamagedBucket if it is only the marker of a damaged record. */
 function unmarked(bucket: BucketId, record: StoredRecord | undefined): StoredRecord | undefined {
   if (record !== undefined && isDamageMark(record)) throw damagedKey(bucket, record.key);
   return record;

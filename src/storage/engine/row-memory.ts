@@ -11,9 +11,12 @@ import { KeyHash } from './key-hash.js';
 import { NOWHERE, type RowPlace, PlaceTable } from './place-table.js';
 import { BUCKETS } from './rows.js';
 
-/** Memory is divided into cells. */
+/** Rows are allocated in units (cells) of this size. */
 const CELL_BYTES = 8;
-/** A place is a row's address. Its low bits are the cell, and its high bits the segment. */
+/**
+ * A row's address (its place) has the index of its first cell in this many low bits, and its memory
+ * segment in the high bits.
+ */
 const CELL_BITS = 23;
 const SEGMENT_CELLS = 2 ** CELL_BITS;
 /** Upper limit of the memory for rows, in bytes. */
@@ -25,13 +28,13 @@ export const MOST_ROW_BYTES = 2 ** 31 * CELL_BYTES;
  */
 const CELLS = 0;
 const HASH = 1;
-/** The bucket in the high half, the length of the key in the low half. */
+/** Header word: the bucket in the high half, the length of the key in the low half. */
 const OWNER = 2;
-/** Length of the value; `ABSENT` if the key has no record. */
+/** Header word: the length of the value; `ABSENT` if the key has no record. */
 const LENGTH = 3;
-/** `RowMemory.moment` of the last write. */
+/** Header word: the logical time (`RowMemory.moment`) of the row's last write. */
 const CHANGED = 4;
-/** Size of key and value in the engine, plus 1; 0 if the key is absent there. */
+/** Header word: the bytes of key and value in LevelDB, plus 1; 0 if the key is absent there. */
 const STORED = 5;
 const VERSION_CELL = 3;
 const HEADER_BYTES = 32;
@@ -39,13 +42,13 @@ const ABSENT = -1;
 
 /** Mask for the number of cells in the word `CELLS`. The flags below use its other bits. */
 const COUNT = 2 ** 24 - 1;
-/** The cells hold a row. */
+/** Flag: these cells hold a row, and are not free. */
 const ROW = 1 << 24;
-/** The row was used since the clock hand last passed it. */
+/** Flag: the row was used since the eviction sweep (the clock algorithm's hand) last passed it. */
 const USED = 1 << 25;
-/** The row was written, not only read. */
+/** Flag: the row was written, not only read. */
 const WRITTEN = 1 << 26;
-/** The row was moved to a larger place, whose address is in `STORED`. */
+/** Flag: the row was moved to a larger allocation, whose address is in the header word `STORED`. */
 const MOVED = 1 << 27;
 
 /** Capacities to which `append` grows a value, in bytes. */
@@ -56,27 +59,32 @@ const NO_BYTES = Buffer.alloc(0);
 const LEAST_CELLS = 32;
 /** Number of hash tables; a power of two. */
 const TABLES = 64;
-/** Most recently used rows that the clock hand skips during one allocation. */
+/** One allocation skips at most this many recently used rows before it evicts them, too. */
 const MOST_SPARED = 32;
 /**
- * Below the limit, the hand starts a new round instead of growing the memory if the last round
- * allocated this fraction of it.
+ * Below the memory limit, the eviction sweep starts a new round instead of growing the memory if
+ * its last round allocated this fraction of the memory.
  */
 const ROUND_PART = 1 / 4;
 /** Below the limit, the memory grows by this fraction at a time, and by at least these bytes. */
 const STEP = { part: 1 / 16, bytes: 4 * 1024 * 1024 } as const;
-/** Below the limit, an allocation visits at most this many rows, divided among the segments. */
+/**
+ * Below the memory limit, one allocation searches at most this many rows for free space, divided
+ * among the segments.
+ */
 const MOST_VISITED = 2 ** 18;
 
-/** Which records of a bucket the engine may have that are not in memory. */
+/**
+ * Which records of a bucket may be in LevelDB but not in memory: none, only evicted ones, or any.
+ */
 const Missing = { None: 0, Evicted: 1, Any: 2 } as const;
-/** Size of the Bloom filter of evicted records, as a fraction of the limit. */
+/** Size of the Bloom filter of evicted records, as a fraction of the memory limit. */
 const FILTER_PART = 1 / 64;
 
-/** Up to this number of words, a loop copies faster than a call. */
+/** Up to this number of words, a loop copies faster than `TypedArray.set`. */
 const MOST_LOOPED_WORDS = 64;
 
-/** Rows at one instant, in no order. A key may occur twice, with the same record. */
+/** A copy of rows at one instant, in no order. A key may occur twice, with the same record. */
 export interface RowCopy {
   readonly bytes: number;
   /** Can be iterated once. Decodes each row when it is reached. */
@@ -90,7 +98,10 @@ class Segment {
   readonly versions: Float64Array;
   readonly bytes: Buffer;
 
-  /** `cells`: those in use. The others are never touched, so they take no physical memory. */
+  /**
+   * Sizes are in cells of 8 bytes. Only the first `cells` are in use; the rest is never touched, so
+   * it takes no physical memory.
+   */
   constructor(
     readonly capacity: number,
     public cells = capacity,
@@ -115,42 +126,59 @@ class Segment {
  */
 export class RowMemory {
   private readonly segments: Segment[] = [];
-  /** Hash tables from key to place, sharded by the hash, so that no resize causes a long pause. */
+  /**
+   * Hash tables from key to row address, sharded by the hash, so that no resize causes a long
+   * pause.
+   */
   private readonly tables = Array.from({ length: TABLES }, () => new PlaceTable());
   private readonly hash = new KeyHash([randomInt(2 ** 32), randomInt(2 ** 32)]);
-  /** The segment and the cell where the hand is. */
+  /**
+   * Position of the eviction sweep (the clock algorithm's hand): its segment, and the cell in it.
+   */
   private segment = 0;
   private hand = 0;
-  /** Size of the cells in use. */
+  /** Bytes of memory that are available to rows, free or not. */
   bytes = 0;
-  /** Bytes of the rows that were placed since the hand began its round. */
+  /** Bytes of the rows that were allocated since the eviction sweep began its current round. */
   private roundBytes = 0;
-  /** A logical clock that advances with each new layer and each `clear`. */
+  /** A logical clock that advances with each new write buffer (layer) and each `clear`. */
   private moment = 1;
-  /** The next layer has all rows that were written from this moment on. */
+  /** Rows written at or after this logical time (`moment`) belong to the current write buffer. */
   private layerFrom = 1;
-  /** The engine has all rows that were written before this moment. */
+  /** Rows written before this logical time (`moment`) are in LevelDB, and may be evicted. */
   private storedBefore = 1;
-  /** Moment when each bucket was last cleared. Its older rows are invalid. */
+  /**
+   * For each bucket, the logical time (`moment`) when it was last cleared. Its older rows are
+   * invalid.
+   */
   private readonly cleared = new Int32Array(BUCKETS);
-  /** `Missing` of each bucket. */
+  /**
+   * For each bucket, which of its records may be in LevelDB but not in memory, as a value of
+   * `Missing`.
+   */
   private readonly missing = new Uint8Array(BUCKETS);
   /**
    * One bit for the hash of each record that was ever evicted (a Bloom filter), so that a bulk load
    * or a move does not search the engine for each new key. A full filter is slower, but correct.
    */
   private readonly evicted: Uint8Array;
-  /** Keys of the last `prefetch` with their hashes, and the one that is probably used next. */
+  /**
+   * The keys of the last `prefetch`, their hashes, and the index of the key that is probably looked
+   * up next.
+   */
   private needed: readonly { readonly key: Key }[] = [];
   private readonly hashes = new Int32Array(PREFETCHED);
   private next = PREFETCHED;
   /** The last hashed key that was not prefetched, because a write needs its hash several times. */
   private lastKey: Key | null = null;
   private lastHash = 0;
-  /** Unused result of `prefetch`, because the compiler removes reads without effect. */
+  /**
+   * A sum of the words that `prefetch` reads. It is never used, but without it the compiler would
+   * remove these reads.
+   */
   touched = 0;
 
-  /** `limitBytes` is exceeded only if the dirty rows need more. */
+  /** `limitBytes` is exceeded only if the rows that are not in LevelDB yet need more. */
   constructor(
     private readonly limitBytes: number,
     private readonly segmentCells = SEGMENT_CELLS,
@@ -159,7 +187,7 @@ export class RowMemory {
     this.grow(1);
   }
 
-  /** Returns the place of the key's row, or `NOWHERE`. */
+  /** Returns the address of the key's row, or `NOWHERE` if it is not in memory. */
   find(bucket: BucketId, key: Key): RowPlace {
     const hash = this.hashOf(key);
     const table = this.tableOf(hash);
@@ -199,7 +227,10 @@ export class RowMemory {
     return place;
   }
 
-  /** Changes a row, and returns its place, which may be new. A null `value` deletes the record. */
+  /**
+   * Changes a row, and returns its address, which is new if the row had to grow. A null `value`
+   * deletes the record.
+   */
   change(
     place: RowPlace,
     key: Key,
@@ -224,14 +255,17 @@ export class RowMemory {
     const next = this.add(bucket, key, value, version, stored, spareBytes);
     this.tableOf(words[word + HASH]!).remove(words[word + HASH]!, place);
     words[word + STORED] = next;
-    // The new row inherits whether it is already in the active layer.
+    // Copies the write flag and time, so that `list` does not add the row to the write buffer a
+    // second time.
     const moved = this.segments[next >>> CELL_BITS]!.words;
     moved[wordOf(next)]! |= isWritten;
     moved[wordOf(next) + CHANGED] = changed;
     return next;
   }
 
-  /** Appends bytes to the value of a row, and returns its place, which may be new. */
+  /**
+   * Appends bytes to the value of a row. Returns its address, which is new if the row had to grow.
+   */
   append(place: RowPlace, key: Key, added: Uint8Array, version: Version): RowPlace {
     const { words, bytes, versions } = this.segments[place >>> CELL_BITS]!;
     const word = wordOf(place);
@@ -254,7 +288,10 @@ export class RowMemory {
     return place;
   }
 
-  /** Marks a row as dirty. Returns true if the caller must add it to the active layer. */
+  /**
+   * Marks a row as dirty. Returns true if it is not in the current write buffer yet, so the caller
+   * must add it.
+   */
   list(place: RowPlace): boolean {
     const { words } = this.segments[place >>> CELL_BITS]!;
     const word = wordOf(place);
@@ -264,13 +301,16 @@ export class RowMemory {
     return !isListed;
   }
 
-  /** Starts the next layer. The rows of the previous one cannot be evicted until `release`. */
+  /**
+   * Starts the next write buffer (layer). The rows of the previous one cannot be evicted until
+   * `release`.
+   */
   beginLayer(): void {
     this.moment += 1;
     this.layerFrom = this.moment;
   }
 
-  /** Allows eviction of the rows of all earlier layers, because the engine has them now. */
+  /** Allows eviction of the rows of all earlier write buffers. Call when LevelDB has them. */
   release(): void {
     this.storedBefore = this.layerFrom;
   }
@@ -280,7 +320,8 @@ export class RowMemory {
     this.moment += 1;
     this.cleared[bucket] = this.moment;
     this.missing[bucket] = Missing.None;
-    // Forces another round of the hand, which reclaims these rows before the memory grows.
+    // Forces another round of the eviction sweep, which reclaims these rows before the memory
+    // grows.
     this.roundBytes = this.bytes;
   }
 
@@ -292,7 +333,9 @@ export class RowMemory {
     return (this.evicted[(hash >>> 3) % this.evicted.length]! & (1 << (hash & 7))) !== 0;
   }
 
-  /** Notes that the engine has records of the bucket that are not here. */
+  /**
+   * Notes that LevelDB has records of the bucket that are not in memory, so a miss must look there.
+   */
   lacks(bucket: BucketId): void {
     this.missing[bucket] = Missing.Any;
   }
@@ -302,7 +345,9 @@ export class RowMemory {
     return (this.wordAt(place, CELLS) & COUNT) * CELL_BYTES;
   }
 
-  /** Returns the current place of a row, which may have moved; `NOWHERE` if it was cleared. */
+  /**
+   * Returns the current address of a row that may have moved; `NOWHERE` if its bucket was cleared.
+   */
   placeNow(listed: RowPlace): RowPlace {
     let place = listed;
     while ((this.wordAt(place, CELLS) & MOVED) !== 0) place = this.wordAt(place, STORED);
@@ -349,7 +394,10 @@ export class RowMemory {
     return this.keyBytes(place).toString('latin1');
   }
 
-  /** Returns a copy of the record; undefined if the key has none. `isHead`: see `headOfValue`. */
+  /**
+   * Returns a copy of the record; undefined if the key has none. With `isHead`, only the start of
+   * the value is copied, which has its expiry time.
+   */
   record(place: RowPlace, key: Key, isHead = false): StoredRecord | undefined {
     const record = this.peek(place, key);
     if (record === undefined) return undefined;
@@ -366,7 +414,7 @@ export class RowMemory {
     if (length === ABSENT) return undefined;
     words[word]! |= USED;
     const start = word * 4 + HEADER_BYTES + key.length;
-    // Takes a third of the time of `Buffer.subarray`.
+    // This constructor takes a third of the time of `Buffer.subarray`.
     const value = new Uint8Array(memory, start, length);
     return { key, value, version: versions[versionOf(place)]! };
   }
@@ -427,7 +475,10 @@ export class RowMemory {
     this.touched = sum;
   }
 
-  /** Returns the key's hash. Reuses those of `prefetch`, as keys are mostly used in that order. */
+  /**
+   * Returns the key's hash. Reuses the hashes that `prefetch` computed, as keys are mostly looked
+   * up in the same order.
+   */
   private hashOf(key: Key): number {
     const { next } = this;
     if (next < PREFETCHED && this.needed[next]?.key === key) {
@@ -479,7 +530,7 @@ export class RowMemory {
     return this.segments[place >>> CELL_BITS]!.words[wordOf(place) + word]!;
   }
 
-  /** Returns the place of free cells for this number of bytes, and marks them as a row. */
+  /** Allocates a row of this many bytes, evicting others if needed, and returns its address. */
   private allocateRow(bytes: number): RowPlace {
     const cells = Math.ceil(bytes / CELL_BYTES);
     const isFull = this.bytes >= this.limitBytes;
@@ -542,8 +593,8 @@ export class RowMemory {
   }
 
   /**
-   * Moves the hand to the next segment. Adds memory after a round that freed too little, or, at the
-   * limit, nothing.
+   * Moves the eviction sweep to the next segment. After the last one, adds memory if the round
+   * freed too little; at the memory limit, only if it freed nothing usable.
    */
   private nextSegment(cells: number, passed: number): void {
     this.segment += 1;
@@ -556,7 +607,10 @@ export class RowMemory {
     } else this.grow(cells);
   }
 
-  /** Adds at least `least` free cells, and moves the hand there. Beyond the limit it doubles. */
+  /**
+   * Adds at least `least` free cells, where the next allocation starts. Beyond the memory limit,
+   * each call doubles the memory.
+   */
   private grow(least: number): void {
     const { segments, bytes, limitBytes } = this;
     const cellsOf = (size: number): number =>
@@ -590,19 +644,20 @@ function* writesIn({ cells, words, versions, bytes }: Segment): Iterable<KeptWri
 }
 
 /**
- * Returns the capacity for a value that grows to `length` bytes. A row moves at most twice until it
- * has the size of a history block, because each move copies it and evicts other rows.
+ * Returns the bytes to allocate for a value that grows to `length`. The steps are large, because
+ * each move of a row copies it and evicts others: it moves at most twice until it holds a full
+ * block of history.
  */
 function capacityFor(length: number): number {
   return GROWN_BYTES.find((bytes) => bytes >= length) ?? Math.ceil(length * 1.25);
 }
 
-/** Index of the first word of a row in its segment. */
+/** Index of a row's first 32-bit word in `Segment.words`. */
 function wordOf(place: RowPlace): number {
   return (place & (SEGMENT_CELLS - 1)) * 2;
 }
 
-/** Index of the version of a row in its segment. */
+/** Index of a row's version in `Segment.versions`. */
 function versionOf(place: RowPlace): number {
   return (place & (SEGMENT_CELLS - 1)) + VERSION_CELL;
 }

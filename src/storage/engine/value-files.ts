@@ -34,34 +34,48 @@ import { entriesIn, isIntactEntry, NewEntries, valueIn } from './value-entries.j
 const GARBAGE = { usual: 0.8, whenShort: 1 / 16, compacted: 1 / 128 } as const;
 /** Additional tolerated garbage, as a fraction of the size of a complete file. */
 const SLACK = 1 / 8;
-/** Garbage collection leaves the space of this number of files to the log and the engine. */
+/**
+ * Garbage collection runs only if it leaves free disk space for this many value files, which the
+ * write-ahead log and LevelDB need.
+ */
 const RESERVE_FILES = 4;
 /**
- * A reader counts as long-running once this many files have lost their links since it started.
- * Garbage collection does not copy the files that it keeps open.
+ * A reader, such as a scan, counts as long-running once this many value files have become garbage
+ * since it started. Garbage collection skips the files that it keeps open.
  */
 const MOST_UNLINKED = 4;
-/** Interval at which a compaction checks whether the readers that it waits for have finished. */
+/**
+ * Interval at which a compaction checks whether the scans that keep old files open have
+ * finished, ms.
+ */
 const READERS_MS = 100;
 /** Rows that one task of the thread pool reads, depending on the speed of the disk. */
 const ROWS_AT_ONCE = { slow: 16, fast: 1024 } as const;
 
-/** The space accounting of one file, stored as a row in LevelDB while the file has live entries. */
+/**
+ * The space accounting of one value file. It is stored in LevelDB while the file has live values.
+ */
 interface FileUse {
-  /** Size of all entries. */
+  /** Bytes of all values in the file, including garbage. */
   bytes: number;
-  /** Size of the live entries, which links point to. */
+  /** Bytes of the live values: those to which LevelDB still has a link. */
   liveBytes: number;
-  /** Uncompressed size of the live values, minus the size of their links. */
+  /**
+   * Bytes that the file keeps out of LevelDB: the uncompressed size of its live values, minus the
+   * size of the links to them.
+   */
   savedBytes: number;
 }
 
 /** Changes of rows that become durable in one step. */
 export interface ValueChanges {
   readonly batch: DatabaseBatch;
-  /** Values that get links in the batch. */
+  /** New large values. They are appended to a value file, and the batch gets links to them. */
   readonly added: NewEntries;
-  /** Keys of the rows that the batch replaces or deletes, and that may be links. */
+  /**
+   * Keys that the batch overwrites or deletes, and whose old rows may be links to values, which
+   * then become garbage.
+   */
   readonly replaced: readonly Buffer[];
 }
 
@@ -81,35 +95,47 @@ export interface ValueChanges {
 export class ValueFiles {
   /** Accounting of disk reads, shared with LevelDB's tables, which are on the same disk. */
   readonly reads = new DiskReads();
-  /** True if the disk is short of space, so that less garbage stays. */
+  /** True if the disk is short of space, so garbage collection tolerates less garbage. */
   isShort = false;
-  /** Called when a batch has failed, which may be one of garbage collection. */
+  /** Called when a write to LevelDB has failed, including one of garbage collection. */
   onFailure: (error: Error) => void = () => undefined;
   private readonly files = new Map<number, FileUse>();
   private lastNumber = 0;
   /** The file that gets new entries, with the size of its values before compression. */
   private growing: { readonly number: number; valueBytes: number } | null = null;
-  /** Files without a `FileUse` row at startup. A crash leaves such files, as does a lost row. */
+  /**
+   * Value files that had no accounting row (`FileUse`) in LevelDB at startup, because of a crash or
+   * a lost row.
+   */
   private readonly unknown = new Set<number>();
   /** Files whose live entries cannot all be copied, because they are damaged. */
   private readonly damaged = new Set<number>();
-  /** Files without links, each with the last reader that may need it. */
+  /**
+   * Files that LevelDB no longer links to. Each is deleted once the readers up to `lastReader`,
+   * which may still need it, have finished.
+   */
   private readonly unlinked = new Map<number, { lastReader: number; bytes: number }>();
-  /** Open readers in ascending order, each with the last file that it may need. */
+  /**
+   * Ids of the open readers, such as scans, in ascending order, each with the number of the newest
+   * file that it may need.
+   */
   private readonly readers = new Map<number, number>();
   private lastReader = 0;
-  /** The last reader that started before a file was unlinked. Later ones block no removal. */
+  /**
+   * The newest reader that was open when a file became garbage. Later readers delay the deletion of
+   * no file.
+   */
   private lastKeeper = 0;
   /** Resolves when the last queued batch or collection has finished. */
   private last: Promise<unknown> = Promise.resolve();
-  /** Null while garbage collection has nothing to do. */
+  /** The running garbage collection; null while it has nothing to do. */
   private collecting: Promise<void> | null = null;
   private state: 'opened' | 'collects' | 'stopped' = 'opened';
 
   private constructor(
     private readonly database: Database,
     private readonly directory: ValueDirectory,
-    /** See `EngineSettings.valueFileBytes`. */
+    /** A new value file is started after this many bytes, before compression. */
     private readonly fileBytes: number,
   ) {}
 
@@ -130,7 +156,10 @@ export class ValueFiles {
     return values;
   }
 
-  /** Returns the sums over all files, including those that only readers keep. */
+  /**
+   * Returns the space accounting summed over all value files, including those kept only for open
+   * readers.
+   */
   get use(): Readonly<FileUse> {
     const sum = { bytes: 0, liveBytes: 0, savedBytes: 0 };
     for (const { bytes } of this.unlinked.values()) sum.bytes += bytes;
@@ -143,9 +172,9 @@ export class ValueFiles {
   }
 
   /**
-   * Returns the record that a row of the engine contains or links to. With `isHead`, only the head
-   * of a large value is returned, and its file is not read. `fetched`: see `fetch`. Throws
-   * DamagedBucket.
+   * Returns the record that a LevelDB row contains, or links to in a value file. With `isHead`,
+   * only the start of a large value is returned, which the link has, so the file is not read.
+   * `fetched`: the result of `fetch`, if any. Throws DamagedBucket.
    */
   readonly decode = (
     rowKey: Buffer,
@@ -169,7 +198,10 @@ export class ValueFiles {
     return entry;
   }
 
-  /** Reads an entry for `decode`, within `reads.inPool`. Rejects unless it is intact. */
+  /**
+   * Reads a linked value from its file without blocking, for a later `decode`. Call within
+   * `reads.inPool`. Rejects unless the value is intact.
+   */
   async fetch(link: Link): Promise<Buffer> {
     const entry = await this.directory.fetch(link);
     if (!isIntactEntry(entry, link))
@@ -188,7 +220,10 @@ export class ValueFiles {
     return (await Promise.all(parts)).flat();
   }
 
-  /** Prevents the removal of the currently linked files, until the returned function is called. */
+  /**
+   * Registers a reader: the value files that LevelDB links to now are not deleted until the
+   * returned function is called.
+   */
   hold(): () => void {
     const reader = ++this.lastReader;
     this.readers.set(reader, this.lastNumber);
@@ -207,7 +242,8 @@ export class ValueFiles {
       for (const [at, rowKey] of replaced.entries()) {
         const row = rows[at];
         const link = row === undefined ? null : linkIn(rowKey, row);
-        // A link that was subtracted twice would let a file with live entries seem empty.
+        // Subtracts each replaced value from its file's live bytes only once. Otherwise a file with
+        // live values could seem empty, and be deleted.
         if (link === null || seen.size === seen.add(`${link.file}/${link.offset}`).size) continue;
         this.count(changed, link, -1);
       }
@@ -272,7 +308,7 @@ export class ValueFiles {
     return turn;
   }
 
-  /** Adds a link to its file's `FileUse` in `changed`, or subtracts it. */
+  /** Adds a linked value's size to the accounting of its file in `changed`, or subtracts it. */
   private count(changed: Map<number, FileUse>, link: Link, sign: 1 | -1): void {
     const before = this.files.get(link.file);
     if (before === undefined) return;
@@ -283,7 +319,7 @@ export class ValueFiles {
     use.savedBytes += sign * (link.valueBytes - linkRowBytes(link));
   }
 
-  /** Writes entries durably, and puts the links to them into the batch. */
+  /** Appends values to a value file durably, and puts the links to them into the LevelDB batch. */
   private async append(
     batch: DatabaseBatch,
     added: NewEntries,
@@ -291,7 +327,8 @@ export class ValueFiles {
   ): Promise<void> {
     if (added.links.length === 0) return;
     let { growing } = this;
-    // Cleared first, so that a file is not appended to after a failure, when its length is unknown.
+    // Forgets the current file until the append has succeeded. After a failure its length is
+    // unknown, so it must not be appended to again.
     this.growing = null;
     if (growing === null || growing.valueBytes >= this.fileBytes) {
       growing = { number: ++this.lastNumber, valueBytes: 0 };
@@ -334,7 +371,7 @@ export class ValueFiles {
     if (this.growing === null) await this.directory.seal();
   }
 
-  /** Call when the engine durably has no link to the file. */
+  /** Schedules a value file for deletion. Call when LevelDB durably has no link to it. */
   private retire(number: number): void {
     const { bytes = 0 } = this.files.get(number) ?? {};
     this.files.delete(number);
@@ -351,11 +388,12 @@ export class ValueFiles {
 
   private async collectAll(): Promise<void> {
     try {
-      // Each turn handles one file, so that writes wait for at most one.
+      // Collects one file at a time, so that a queued write waits for at most one.
       do await this.removeUnlinked();
       while (await this.inTurn(() => this.collectOne()));
     } catch {
-      // A failure only wastes space until the next attempt. The next write reports a broken disk.
+      // A failed garbage collection only wastes space until the next attempt. If the disk is
+      // broken, the next write reports it.
     }
     this.collecting = null;
   }
@@ -403,15 +441,16 @@ export class ValueFiles {
   }
 
   /**
-   * Returns the last file that long-running readers hold. Copying such a file would free nothing.
-   * Short readers do not count, because a busy server always has one, and it may need every file.
+   * Returns the number of the newest file that long-running readers keep open. Collecting files up
+   * to it would free nothing. Short readers do not count, because a busy server always has one, and
+   * it may need every file.
    */
   private lastSpared(): number {
     const { lastReader = 0 } = Array.from(this.unlinked.values()).at(-MOST_UNLINKED) ?? {};
     return Array.from(this.readers).findLast(([reader]) => reader <= lastReader)?.[1] ?? 0;
   }
 
-  /** Copies the live entries of a file to another one, and changes their links. */
+  /** Copies the live values of a file to the current file, and updates LevelDB's links to them. */
   private async evacuate(number: number): Promise<void> {
     if (this.growing?.number === number) this.growing = null;
     const use = this.files.get(number);
@@ -430,7 +469,8 @@ export class ValueFiles {
     }
     const left = changed.get(number) ?? use;
     if (left !== undefined && left.liveBytes !== 0) {
-      // If the file is intact, the remaining live bytes belong to links that are damaged or lost.
+      // The accounting shows live bytes that were not found. If the file is intact, the links to
+      // them are damaged or lost, so it can still be deleted.
       const { offset = 0, bytes: last } = entries.at(-1) ?? {};
       const isWhole = offset + (last?.length ?? 0) === left.bytes;
       if (isWhole && entries.every(({ bytes }) => isIntactEntry(bytes))) {
@@ -447,7 +487,10 @@ export class ValueFiles {
     if (left === undefined || (left.liveBytes === 0 && this.files.has(number))) this.retire(number);
   }
 
-  /** True if a reader up to `lastReader` is open that started after the file was created. */
+  /**
+   * True if a reader that may need the file is still open: one with an id up to `lastReader` that
+   * started after the file was created.
+   */
   private isHeld(file: number, lastReader: number): boolean {
     for (const [reader, lastFile] of this.readers) {
       if (lastFile >= file) return reader <= lastReader;

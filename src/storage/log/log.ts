@@ -21,13 +21,19 @@ import { sized } from '../test-sizes.js';
 export interface LogSettings {
   /** Size of a segment file. At startup, the last segment is read completely. */
   readonly segmentBytes: number;
-  /** Bytes kept for the catch-up of other servers, even if this server no longer needs them. */
+  /**
+   * Bytes of the write-ahead log that are kept for the catch-up of other servers, even if this
+   * server no longer needs them.
+   */
   readonly retainBytes: number;
-  /** Most bytes that are preallocated while idle: see `Preallocation`. Default: a segment. */
+  /**
+   * Most bytes of the log's file that are preallocated while the server is idle. Default: a whole
+   * segment.
+   */
   readonly zeroBytes?: number;
   /**
-   * True if a group counts as durable only while its file still has its path (D2). Writes to a
-   * removed file succeed, and a store without replicas would acknowledge them.
+   * True to check after each write that the file has not been deleted (D2). Writes to a deleted
+   * file succeed, and a store without replicas would acknowledge them.
    */
   readonly checksPath?: boolean;
 }
@@ -38,23 +44,40 @@ export const DEFAULT_LOG_SETTINGS: LogSettings = {
 };
 
 export interface LogPorts {
-  /** Called once. Nothing becomes durable afterwards; the process must exit. */
+  /**
+   * Called once, when a write has failed. Nothing becomes durable afterwards; the process must
+   * exit.
+   */
   readonly onFatal: (error: StorageError) => void;
   /** Called for damage in a part of the log that only other servers need. It is not fatal. */
   readonly onDamage?: (error: StorageError) => void;
   readonly files?: LogFiles;
 }
 
-/** Read size for a catch-up. Each read takes a turn of the event loop, and must outpace writes. */
+/**
+ * Bytes per read of the log for another server's catch-up. It is large, because each read takes a
+ * turn of the event loop, and reading must outpace new writes.
+ */
 const CATCH_UP_WINDOW_BYTES = 1024 * 1024;
 const REPLAY_WINDOW_BYTES = 4 * 1024 * 1024;
-/** Groups up to this size, about one or two writes, may be written synchronously. */
+/**
+ * A group commit of up to this many bytes, about one or two writes, may be written synchronously.
+ */
 const LONE_BYTES = 1024;
-/** A synchronous write may take this long, ms. Any time beyond it is its excess. */
+/**
+ * A synchronous write may block the event loop this long, ms. Longer ones make later writes use the
+ * thread pool for a while.
+ */
 const QUICK_MS = 1;
-/** For each ms of excess, groups go to the thread pool for this many ms. */
+/**
+ * For each ms that a synchronous write takes beyond `QUICK_MS`, writes use the thread pool for this
+ * many ms.
+ */
 const POOL_FACTOR = 20;
-/** Excess that is tolerated after a fast period, ms, because even fast disks are slow at times. */
+/**
+ * After a fast period, synchronous writes may exceed `QUICK_MS` by this much in total, ms, because
+ * even fast disks are slow at times.
+ */
 const TOLERATED_MS = 20;
 
 /**
@@ -64,30 +87,36 @@ const TOLERATED_MS = 20;
 export class Log {
   /** Position after the last appended record. Positions count bytes since the log was created. */
   end: number;
-  /** Called when a group is durable. `hasBlocked` is true if the write blocked the event loop. */
+  /**
+   * Called when a group commit is durable, with its duration. `hasBlocked` is true if the write
+   * blocked the event loop.
+   */
   onFlush: (ms: number, hasBlocked: boolean) => void = () => undefined;
   /** True if the disk is short of space, so only records that this server needs are kept. */
   private isShort = false;
   private durableEnd: number;
   private gathering = new ByteWriter(64 * 1024);
   private writing = new ByteWriter(64 * 1024);
-  /** Callbacks for the group being gathered, and for the group being written. */
+  /** Callbacks that wait for the next group commit, and for the one that is being written. */
   private nextCallbacks: (() => void)[] = [];
   private callbacks: (() => void)[] = [];
   private notifying = false;
-  /** True if a group is being written, or will be at the end of this turn of the event loop. */
+  /** True if a group commit is being written, or is scheduled. */
   private busy = false;
-  /** Called when all groups are written, or when writing has failed. */
+  /** Callbacks that run when all appended records are written, or when writing has failed. */
   private onIdle: (() => void)[] = [];
   private failed = false;
-  /** Until then every group is written in the thread pool, monotonic ms. */
+  /** Until this time, monotonic ms, no write is synchronous, because the disk was slow recently. */
   private poolUntilMs = 0;
-  /** Number of groups whose write has started. */
+  /** Number of group commits whose write has started. */
   private groupsTaken = 0;
-  /** Entries and other records in the group that is being gathered. */
+  /** Number of entries and other records that wait for the next group commit. */
   private writes = 0;
   private readonly preallocation: Preallocation;
-  /** Resolves when the log before `indexedFrom` is indexed: see `readOlder`. */
+  /**
+   * Resolves when the older part of the log, which the start has skipped, is indexed. Null until a
+   * catch-up needs that part.
+   */
   private older: Promise<void> | null = null;
 
   private constructor(
@@ -136,7 +165,7 @@ export class Log {
     return this.segments[0]?.base ?? this.end;
   }
 
-  /** Adds the record to the next group. */
+  /** Adds the record to the next group commit. */
   append(record: LogRecord): void {
     if (this.failed) return;
     const out = this.gathering;
@@ -159,7 +188,9 @@ export class Log {
     this.schedule();
   }
 
-  /** Number of the group that makes everything appended so far durable; 0 if it already is. */
+  /**
+   * Number of the group commit that makes everything appended so far durable; 0 if it already is.
+   */
   get pendingGroup(): number {
     if (this.gathering.at > 0) return this.groupsTaken + 1;
     return this.durableEnd < this.end ? this.groupsTaken : 0;
@@ -198,7 +229,7 @@ export class Log {
     if (places === null) return null;
     const reader = this.reader(Math.min(CATCH_UP_WINDOW_BYTES, Math.max(limitBytes, 4096)));
     const entries: Entry[] = [];
-    // Fixed at the call, because it grows while records are read.
+    // Takes the durable end once, because it advances while the reads below are awaited.
     const { durableEnd } = this;
     let bytes = 0;
     for (const { position, first, last } of places) {
@@ -243,13 +274,18 @@ export class Log {
     return readRecord(payload);
   }
 
-  /** Sets whether the disk is short of space. */
+  /**
+   * Sets whether the disk is short of space. If it is, no records are retained for other servers.
+   */
   save(isShort: boolean): void {
     this.isShort = isShort;
     this.preallocation.save(isShort);
   }
 
-  /** Deletes the segments that end before `position`, but keeps `retainBytes` or `wantedBytes`. */
+  /**
+   * Deletes the segments that end before `position`. Unless the disk is short of space, keeps at
+   * least the last `retainBytes` and `wantedBytes` of the log.
+   */
   async truncateBefore(position: number, wantedBytes = 0): Promise<void> {
     const retained = this.isShort ? 0 : Math.max(wantedBytes, this.settings.retainBytes);
     const limit = Math.min(position, this.end - retained);
@@ -284,7 +320,10 @@ export class Log {
     return new LogReader(segmentAt, windowBytes);
   }
 
-  /** Like `LogReader.payload`, for other servers' catch-up: damaged records count as deleted. */
+  /**
+   * Reads a record for another server's catch-up. Returns null if it is damaged, as if it were no
+   * longer retained.
+   */
   private async retained(reader: LogReader, position: number): Promise<Buffer | null> {
     try {
       return await reader.payload(position);
@@ -302,7 +341,7 @@ export class Log {
     this.index.adopt(older);
   }
 
-  /** Schedules the next group for the end of the next turn of the event loop. */
+  /** Schedules the next group commit for the end of the next turn of the event loop. */
   private schedule(): void {
     if (this.busy) return;
     this.busy = true;

@@ -34,31 +34,34 @@ import { Trace } from './trace.js';
 
 const REGISTER_AGAIN_MS = 150;
 const LOOK_MS = 5;
-/** Time until the view leader notices that a connection was closed. */
+/** Time until the view leader notices that a connection was closed, ms. */
 const CLOSE_MS = 0.5;
 /** Wall-clock time at which a run begins. */
 const START_MS = 1_700_000_000_000;
 /** Maximum skew between two wall clocks without a fault. Each run draws one of these values. */
 const SKEWS_MS = [2, 2, 2000];
-/** A server whose clock is behind may rightly refuse a session this far ahead: docs/limits.md. */
+/**
+ * Causal operations whose session clock is this far ahead, ms, are not counted, because a server
+ * may rightly refuse them: see docs/limits.md.
+ */
 const FAR_AHEAD_MS = 12 * 3_600_000;
 
 /** Assigns users to requests, and checks their permissions. */
 export interface Users {
   readonly checker: PermissionChecker;
-  /** Returns the operation as it arrives from a node. */
+  /** Returns the operation with the user of the simulated machine (node) that sends it. */
   sentBy(node: Node, operation: Operation): Operation;
-  /** Returns the answer as a node sees it. */
+  /** Returns the answer as the sending machine (node) receives it. */
   seenBy(node: Node, operation: Operation, result: Result): Result;
 }
 
 /** A machine with a data directory, and its server process, if one is running. */
 export class Host {
   process: ServerProcess | null = null;
-  /** Weight with which the server registers. */
+  /** The server's relative share of the data, with which it registers. */
   weight = 1;
   broken = false;
-  /** Error of the wall clock until it is corrected. */
+  /** Error that a fault has added to this machine's wall clock, ms. */
   wallErrorMs = 0;
   /** Number of starts and crashes, so that a pending start can be cancelled. */
   private life = 0;
@@ -66,7 +69,9 @@ export class Host {
   /** The machine of the view leader to which the server sends its heartbeats. */
   leaderNode = LEADER_NODE;
   private registeredWith: Tenure | null = null;
-  /** When the server last reached an active view leader that had its store. */
+  /**
+   * When the server last reached an active view leader whose view store worked, in simulated ms.
+   */
   private ledMs = 0;
 
   constructor(
@@ -123,7 +128,10 @@ export class Host {
     return this.killedLife === this.life;
   }
 
-  /** True if every log was compared with other replicas since the start. */
+  /**
+   * True if the server has a current view, and has compared each of its logs with other replicas
+   * since it started.
+   */
   get isVerified(): boolean {
     if (this.process?.machine.isKnown !== true) return false;
     const held = Array.from(this.process.machine.held().values());
@@ -180,7 +188,10 @@ export class Host {
     this.world.clock.after(delayMs, () => this.keepRegistered(life));
   }
 
-  /** Reports to all view leaders that the active one is missing, as `LeaderFinder` does. */
+  /**
+   * If no active view leader was reachable for a while, reports that to the standbys, as a real
+   * server's `LeaderFinder` does.
+   */
   private seek(): void {
     const { leaders, network, clock, settings } = this.world;
     const reached = leaders.all.filter(({ alive, isPaused, node }) => {
@@ -237,7 +248,8 @@ export class Host {
       world.refusedRegistrations += 1;
       const own = Array.from(world.view.members.values()).find(({ id }) => id === disk.id);
       if (own === undefined || stageOf(own) !== 'removed') return;
-      // The server exits, and the operator starts a new one.
+      // The server was removed from the cluster. A real one would exit, so this simulates an
+      // operator who starts a new one with an empty disk.
       world.lost.add(own.ordinal);
       this.breakDown();
       this.repair(world.newDisk(node, random.fork(`after ${own.ordinal}`)));
@@ -245,8 +257,8 @@ export class Host {
     }
     this.disk.ordinal = answer.ordinal;
     this.world.nodes.set(answer.ordinal, this.node);
-    // Maps all ordinals with this address, because clients connect by address. An earlier disk here
-    // may have been lost before it learned its ordinal.
+    // Also maps earlier servers with this address to this machine, because clients connect by
+    // address. Such a server may have lost its disk before it learned its number (ordinal).
     for (const { ordinal, address } of answer.view.members.values()) {
       if (address === addressOf(this.node)) this.world.nodes.set(ordinal, this.node);
     }
@@ -276,36 +288,51 @@ export class World implements ServerWorld, LeaderWorld {
   /** Null: requests have no users, as in a cluster without certificates. */
   users: Users | null = null;
   refusedRegistrations = 0;
-  /** True once an operator has cancelled a move, which may leave copies in one domain. */
+  /**
+   * True once an operator has cancelled a rebalance, which may leave a log's replicas in one
+   * failure domain.
+   */
   wasCancelled = false;
   /** True once a disk was full. */
   wasDiskFull = false;
-  /** True if causal clients write values that expire during the run. See `allowedWallStep`. */
+  /**
+   * True if causal clients write values that expire during the run. Faults then do not set wall
+   * clocks far back.
+   */
   causalValuesExpire = false;
   shortChunks: number;
   /** Most records that a scan of a store returns at once. */
   pageRecords = 5;
   /** True if no fault of this run can delay the expiry of a value by much. */
   isPunctual = false;
-  /** See `SKEWS_MS`. */
+  /** Maximum skew between two wall clocks in this run, without a fault, ms. */
   readonly skewMs: number;
-  /** The server whose disk lost data, until it has fetched that again. */
+  /** The server whose disk has lost data, until it has fetched that data from other replicas. */
   suspect: Host | null = null;
-  /** Settings that the operator wants: the last durable ones and all that were requested later. */
+  /**
+   * The cluster settings that may be in effect: the last durable ones, and all that the operator
+   * has requested since.
+   */
   wanted: readonly SettingsChange[];
   /** Servers whose disks are lost, with all data that only they had. */
   readonly lost = new Set<Ordinal>();
-  /** Servers that were destroyed after their drain, which must lose nothing. */
+  /** Servers that were destroyed after all data was moved off them. That must lose no data. */
   readonly retired = new Set<Ordinal>();
   /** For checkers: called when a server has logged a change of a causal bucket. */
   onCausal: (server: Ordinal, change: CausalChange, bucket: BucketId) => void = () => undefined;
-  /** For checkers: called when a server starts after losing its causal writes above `kept`. */
+  /**
+   * For checkers: called when a server starts from an old disk, which lacks its causal writes with
+   * numbers above `kept`.
+   */
   onOldDisk: (server: Ordinal, kept: number) => void = () => undefined;
   /** For checkers, by client: called when a server answers any attempt of an operation. */
   readonly onAnswer = new Map<Node, (operation: Operation, result: Result) => void>();
   /** Buckets with a damaged record. */
   readonly damaged = new Set<BucketId>();
-  /** The buckets of the logs of all stored views. A view that was not stored may reuse an id. */
+  /**
+   * The buckets of each log that any stored view has had. Views that were never stored are left
+   * out, because their log ids may be used again.
+   */
   readonly bucketsOf = new Map<LogId, readonly BucketId[]>();
 
   constructor(
@@ -365,12 +392,15 @@ export class World implements ServerWorld, LeaderWorld {
     return START_MS + this.clock.now;
   }
 
-  /** Removes a server, unless a disk has lost data, as this server may then have the only copy. */
+  /**
+   * Removes a server from the cluster. Does nothing while another's disk has lost data, because
+   * this server may have the only copy.
+   */
   remove({ disk }: Host): void {
     if (this.suspect === null) this.leader.remove(disk.id);
   }
 
-  /** The view leader that the store names. It may be dead. */
+  /** The view leader that the view store names as active. It may be dead. */
   get leader(): LeaderProcess {
     return this.leaders.active;
   }
@@ -385,12 +415,15 @@ export class World implements ServerWorld, LeaderWorld {
     return node === undefined ? undefined : this.hosts[node - 1];
   }
 
-  /** Delivers a message to the process that serves as `to` when it arrives. */
+  /**
+   * Sends a message to server `to`. It is delivered to the process that runs as that server when it
+   * arrives.
+   */
   toServer(from: Node, to: Ordinal, kind: string, deliver: (process: ServerProcess) => void): void {
     const host = this.host(to);
     if (host === undefined) return;
     this.network.send(from, host.node, kind, () => {
-      // Another server may have taken its place.
+      // A new server may have replaced the addressed one on this machine.
       if (host.process?.machine.self === to) deliver(host.process);
     });
   }
@@ -436,7 +469,8 @@ export class World implements ServerWorld, LeaderWorld {
     const arriving = users?.sentBy(from, operation) ?? operation;
     process?.submit(arriving, (result) => {
       if (this.isCounted(from, operation)) countAnswer(this.coverage, operation, result);
-      // A hostile client reuses request numbers, and so gets the results of other transactions.
+      // The answers to the simulated hostile client are not checked, because it reuses request
+      // numbers, and so gets the results of other transactions.
       if (from >= CLIENTS && from !== HOSTILE_NODE) this.watch.answeredClient(operation, result);
       const seen = users?.seenBy(from, arriving, result) ?? result;
       this.onAnswer.get(from)?.(operation, seen);
@@ -444,18 +478,23 @@ export class World implements ServerWorld, LeaderWorld {
     });
   }
 
-  /** True for an operation that is well-formed, and not counted already at another server. */
+  /**
+   * True if the answer counts towards the run's coverage: the operation is well-formed, and is not
+   * counted at another server.
+   */
   private isCounted(from: Node, { snapshot, context }: Operation): boolean {
-    // Servers forward the operations of clients, and send the steps of snapshots themselves.
+    // Of the requests between servers, only the steps of a backup's snapshot count. The others are
+    // forwarded client operations, which the first server has counted.
     if (from < CLIENTS) return snapshot !== null;
     if (from === FORGER_NODE || from === HOSTILE_NODE) return false;
     return (context?.clock ?? 0) < (this.wallMs + FAR_AHEAD_MS) * STEPS;
   }
 
   /**
-   * Reports false alarms. Nothing in the simulation makes replicas differ, or damages all copies of
-   * a record (D7). A key may be lost only while its intact copies are on servers that are down or
-   * out of sync. It must be back at the end of the run.
+   * Records a violation if a server's alarm about diverged replicas or a lost key is false. Nothing
+   * in the simulation makes replicas differ, or damages all copies of a record (D7). A key may be
+   * lost only while its intact copies are on servers that are down or out of sync. It must be back
+   * at the end of the run.
    */
   onAlarm({ kind, bucket, sequence, detail, key = '' }: Alarm, view: View): void {
     if (kind !== 'differs' && kind !== 'lost') return;
@@ -465,7 +504,8 @@ export class World implements ServerWorld, LeaderWorld {
     const intact = this.hosts.filter((host) => {
       const { store } = host.disk;
       if (store.isDamaged(bucket, key)) return false;
-      // After a crash, only the log may have the record.
+      // After a crash, the record may be only in the server's log, and not yet replayed into its
+      // store.
       const state = host.process?.machine.held().get(log)?.state;
       const mayReplay = !host.up || (state !== undefined && state.last > state.commitPoint);
       return store.get(bucket, key) !== undefined || (mayReplay && isAway(host));

@@ -30,9 +30,12 @@ export const BEARER = 'Bearer ';
 export const USER_FIELD = 'kvs-user';
 /** Header with the address of the forwarded call's user. */
 export const ADDRESS_FIELD = 'kvs-address';
-/** Header with the hash of that user's token, because the forwarder's view may be out of date. */
+/**
+ * Header with the hash of the forwarded call's token. The receiver checks it again, because the
+ * forwarding server's view may be out of date.
+ */
 export const TOKEN_FIELD = 'kvs-token-hash';
-/** Header with the expiry time of that user's certificate, ms since 1970. */
+/** Header with the expiry time of the certificate of a forwarded call's user, ms since 1970. */
 const ENDS_FIELD = 'kvs-ends';
 
 /** Returns the headers with which a daemon forwards a call on behalf of its sender. */
@@ -59,14 +62,20 @@ export interface Guard {
   /** Credentials for the daemon's outgoing connections. */
   readonly credentials: Credentials;
   readonly validity: readonly Validity[];
-  /** Throws `INSECURE` for an address at which any machine could use the daemon. */
+  /**
+   * Throws `INSECURE` if listening on this address would let other machines use the daemon without
+   * authentication.
+   */
   checkAddress(address: string): void;
   /** Keeps the certificates of a TLS server current, for new connections. Returns the server. */
   renews<T extends TlsServer>(server: T): T;
   identityOfPeer(socket: Socket): Identity;
   /** True if the sender may learn the names and sizes of all namespaces and users (S4). */
   seesAll(sender: Identity): boolean;
-  /** Returns the sender of a request. `peer`: the client of its connection. */
+  /**
+   * Returns the identity of a request's sender. `peer` is that of its connection; a token or a
+   * forwarding server's headers override it.
+   */
   identityOf(peer: Identity, fields: HeaderFields): Identity;
   /**
    * Returns why the sender may not call a method with this rule now; null if it may. `method` is
@@ -86,7 +95,10 @@ export interface GuardOptions {
   readonly insecure: boolean;
 }
 
-/** Creates a daemon's guard. `warn` receives risks, and why changed certificates are not used. */
+/**
+ * Creates a daemon's guard. `warn` is called if a port is open without certificates, or if changed
+ * certificate files cannot be used.
+ */
 export function guardOf(
   { certsDir, insecure }: GuardOptions,
   users: () => Users,
@@ -164,7 +176,8 @@ export class TlsGuard implements Guard {
       // Unknown clients pass the handshake, so that each request can be refused with a reason.
       rejectUnauthorized: false,
       handshakeTimeout: HANDSHAKE_MS,
-      // A resumed session would skip the check of the certificate.
+      // Disables TLS session tickets, because a resumed session would skip the check of the
+      // certificate.
       secureOptions: constants.SSL_OP_NO_TICKET,
     };
   }
@@ -204,7 +217,8 @@ export class TlsGuard implements Guard {
       const user = this.bearer(name, hash, address);
       return { ...user, isOver: () => user.isOver() || peer.isOver() };
     }
-    // etcd's clients send the result of `Authenticate` as `token`, which may be empty until then.
+    // etcd's clients send their token in the header `token`, which may be empty before they have
+    // called `Authenticate`.
     const authorization =
       valueOf(fields, 'authorization') ?? (valueOf(fields, 'token') || undefined);
     return authorization === undefined ? peer : this.identityOfToken(authorization, peer.address);

@@ -8,7 +8,10 @@ import type { REQUESTS } from '../../wire/gen/fields.js';
 export const Rule = { Anyone: 0, User: 1, Admin: 2, Server: 3, Monitor: 4 } as const;
 export type Rule = (typeof Rule)[keyof typeof Rule];
 
-/** Rules of kvs's own methods. The type makes a method without a rule a compile error. */
+/**
+ * Who may call each of kvs's own gRPC methods. The type makes a method without a rule a compile
+ * error.
+ */
 const OWN: Readonly<Record<keyof typeof REQUESTS, Rule>> = {
   '/kvs.v1.KeyValueService/Exchange': Rule.User,
   '/kvs.v1.KeyValueService/Get': Rule.User,
@@ -66,7 +69,7 @@ const STANDARD: Readonly<Record<string, Rule>> = {
   '/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo': Rule.User,
 };
 
-/** The methods of etcd's API are for users, except for these. */
+/** Any authenticated user may call the methods of etcd's API, except for these. */
 const ETCD: Readonly<Record<string, Rule>> = {
   '/etcdserverpb.Auth/Authenticate': Rule.Anyone,
   '/etcdserverpb.Maintenance/MoveLeader': Rule.Admin,
@@ -74,7 +77,7 @@ const ETCD: Readonly<Record<string, Rule>> = {
 };
 const OF_ETCD = /^\/(?:etcdserverpb|v3lockpb|v3electionpb)\./;
 
-/** Rules of the paths of the HTTP port. All others are for users. */
+/** Who may request these paths of the HTTP port. All other paths need an authenticated user. */
 const PAGES: Readonly<Record<string, Rule>> = {
   '/livez': Rule.Anyone,
   '/readyz': Rule.Anyone,
@@ -84,7 +87,10 @@ const PAGES: Readonly<Record<string, Rule>> = {
 
 const METHODS = new Map(Object.entries({ ...OWN, ...STANDARD, ...ETCD }));
 
-/** Returns the rule of a gRPC method. A method that is not in the tables is for servers only. */
+/**
+ * Returns who may call a gRPC method. A method that is neither listed nor etcd's is for servers
+ * only.
+ */
 export function ruleOfMethod(path: string): Rule {
   return METHODS.get(path) ?? (OF_ETCD.test(path) ? Rule.User : Rule.Server);
 }

@@ -24,9 +24,14 @@ const OVERLOADED = refused(Code.Overloaded, NO_MEMORY);
 
 /** Most invalid operations that are refused one by one; with more, the stream is closed. */
 const MOST_REFUSED = 16;
-/** This many answers are sent at once if they are at least half of the open operations. */
+/**
+ * This many buffered answers may be sent before the turn of the event loop ends, if they are at
+ * least half of the open operations.
+ */
 const HALF = 32;
-/** This many answers are always sent at once. */
+/**
+ * This many buffered answers are always sent without waiting for the end of the event loop's turn.
+ */
 const MANY = 128;
 
 /**
@@ -48,7 +53,7 @@ export class ExchangeServer {
   private answered = 0;
   /** True if the client sends no more, but still reads answers. */
   private isEnding = false;
-  /** True while a frame is being submitted. */
+  /** True while the operations of a received frame are being passed to the server. */
   private passing = false;
   private scheduled = false;
   private readonly out = new ProtobufWriter();
@@ -152,10 +157,12 @@ export class ExchangeServer {
     }
     if (ids.length === 0) return;
     const { role } = this.call.sender;
-    // A server forwards each user's operations on a separate connection.
+    // The sender is a server, which forwards each user's operations on a separate connection. So
+    // the connection's memory is charged to that user.
     if (role === Role.Server) this.call.memory.assign(operations[0]!.identity);
-    // Forwarded operations have already queued at the first server. Without certificates, only the
-    // hop count shows that the sender is a server.
+    // Forwarded operations have already queued at the first server, so this connection does not
+    // wait in the clients' queue again. Without certificates, only the hop count shows that the
+    // sender is a server.
     if (role !== Role.User && operations[0]!.hops > 0) this.call.memory.isOfServer = true;
     this.outstanding += ids.length;
     const bytes = frame.length + ids.length * OBJECT_BYTES;
@@ -219,7 +226,10 @@ export class ExchangeServer {
     this.resume();
   }
 
-  /** Large answers need not wait for earlier frames, because they gain nothing from batching. */
+  /**
+   * True if a frame may be sent now. Large answers need not wait until earlier frames have left,
+   * because they gain nothing from batching.
+   */
   private get mayWrite(): boolean {
     const { out, outflow } = this;
     return (
@@ -266,7 +276,8 @@ export class ExchangeServer {
 
   private isFull(): boolean {
     const { outstanding, outstandingBytes, pausedBytes } = STREAM_LIMITS;
-    // Our library stops at half these limits, because a server that stops reading answers no ping.
+    // The server stops reading at twice the limits that our client library keeps to. So it never
+    // pauses that library, whose pings it would then not answer.
     if (this.outstanding >= 2 * outstanding || this.unread > pausedBytes) return true;
     return this.outstandingBytes > 2 * outstandingBytes || !this.call.memory.hasCapacity(0, true);
   }

@@ -12,9 +12,15 @@ import {
 } from './follower.js';
 import { type Ask, isRefusal } from './requests.js';
 
-/** Bytes of the ranges in one request. Watchers of further ranges wait for a later pass. */
+/**
+ * Most bytes of key ranges in one read of the history. Watchers of further ranges wait for a later
+ * read.
+ */
 const RANGES_BYTES = 256 * 1024;
-/** A no-op memory account: only one backlog is held at a time, so no user is charged for it. */
+/**
+ * A memory account that counts nothing. Only one page of history is held at a time, so no user is
+ * charged for it.
+ */
 const UNCOUNTED = { add: (): void => undefined, hasCapacity: (): boolean => true };
 
 /**
@@ -28,14 +34,17 @@ const UNCOUNTED = { add: (): void => undefined, hasCapacity: (): boolean => true
 export class CatchUp {
   /** The lagging watchers. The most recently served ones come last. */
   private readonly waiting = new Set<Follower>();
-  /** The current pass has reached this revision, and stops at `end`. */
+  /** The current sweep through the history has reached this revision, and stops at `end`. */
   private reached: Revision = 0;
   private end: Revision = 0;
   private isTurnOfClosest = false;
   private isRunning = false;
 
   constructor(
-    /** Reads with this server's rights. Streams check permissions against the view of `epoch`. */
+    /**
+     * Reads the history with this server's rights. Each stream checks its user's permissions
+     * itself, in the view with the number `epoch()`.
+     */
     private readonly source: { readonly ask: Ask; epoch(): Epoch },
     private readonly feed: { readonly position: Revision },
   ) {}
@@ -49,11 +58,14 @@ export class CatchUp {
     this.waiting.delete(follower);
   }
 
-  /** Call when a stream with waiting watchers has become ready. */
+  /**
+   * Starts reading for lagging watchers. Call when the gRPC stream of one can accept events again.
+   */
   wake(): void {
     if (this.isRunning) return;
     this.isRunning = true;
-    // Deferred, because the feed dismisses a watcher before it advances its position.
+    // Deferred, because the live feed hands over a lagging watcher before it updates its own
+    // position, which `run` reads.
     queueMicrotask(() => void this.run());
   }
 
@@ -73,27 +85,32 @@ export class CatchUp {
     this.isRunning = false;
   }
 
-  /** Returns the watchers whose streams are ready, the oldest position first. */
+  /** Returns the lagging watchers whose streams can accept events, the oldest position first. */
   private ready(): Follower[] {
     return Array.from(this.waiting)
       .filter(({ stream }) => stream.isReady)
       .toSorted(byPosition);
   }
 
-  /** Reads from the position of `first`, also for other watchers. Returns the revision reached. */
+  /**
+   * Reads one page of history from the position of `first`, and delivers it to all watchers that
+   * can use it. Returns the revision reached.
+   */
   private async readFor(first: Follower): Promise<Revision> {
     const { source, feed } = this;
     const [{ ask }, { after }] = [source, first];
     const members = this.membersWith(first);
     try {
       const backlog = await Backlog.read({ ask, memory: UNCOUNTED }, members, after, feed);
-      // The primary has a newer view, in which a permission may be revoked (S2).
+      // If the primary has a newer view, a permission may be revoked in it. The watcher then reads
+      // by itself, with its user's rights (S2).
       if (backlog.epoch > source.epoch()) this.leaveAlone(first);
       else await this.deliver(backlog, members);
       return backlog.upTo;
     } catch (error) {
       if (isRefusal(error, 'COMPACTED')) this.refuse(members, error);
-      // A permanent error, such as a lost value, must fail only the watchers of its key.
+      // After a permanent error, such as a lost value, the watcher reads by itself, so that the
+      // error fails only watchers of that key.
       else if (!(error instanceof KvsError && error.retryable)) this.leaveAlone(first);
       return after;
     }
@@ -101,7 +118,9 @@ export class CatchUp {
 
   /** Returns the watchers that share a read, beginning with `first`. */
   private membersWith(first: Follower): Follower[] {
-    // A stream that is sending the previous backlog is likely to be ready for this one.
+    // Watchers at a later position join the read only if their streams can accept events now. Those
+    // at the same position always join: their streams are probably just sending the previous page,
+    // and will be done when this one arrives.
     const others = Array.from(this.waiting).filter((one) => {
       if (one.after === first.after) return one !== first;
       return one.after > first.after && one.stream.isReady;

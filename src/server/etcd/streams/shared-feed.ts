@@ -25,18 +25,21 @@ import {
 import { type Ask, isRefusal, newestRevision } from './requests.js';
 
 const ALL_KEYS: KeyRange = { start: '', end: '' };
-/** Longest wait of a poll at the primary, ms. */
+/** Longest time that a long poll for changes waits at the primary, ms. */
 const WAIT_MS = 1000;
-/** Filtering this many keys counts as one unit of work, like one transaction for one watcher. */
+/**
+ * Work per turn of the event loop is limited. One unit is one transaction for one watcher, or
+ * filtering this many keys.
+ */
 const KEYS_PER_UNIT = 4;
 /**
- * If an answer has more transactions than this, the namespace is busy, and they are batched into
- * responses of about `RUN_BYTES`, as in a backlog. A client spends more time on a response than on
+ * If a poll returns more transactions than this, the namespace is busy, and they are batched into
+ * responses of about `RUN_BYTES`. That helps clients, which spend more time on a response than on
  * an event.
  */
 const FEW_CHANGES = 4;
 const RUN_BYTES = 64 * 1024;
-/** Occurs only after a forced removal of the last copies, which loses data. */
+/** The error if the namespace's revision goes back, which only `--accept-data-loss` can cause. */
 const WENT_BACK = ownError(
   'FAILED_PRECONDITION',
   'the namespace has lost revisions that this watch has seen',
@@ -46,13 +49,15 @@ const WENT_BACK = ownError(
 export interface FeedSource {
   /** Sends one request without retries, with this server's right to read all keys. */
   readonly ask: Ask;
-  /** Epoch of the view by which streams check their permissions. */
+  /**
+   * Returns the epoch of this server's view, in which watch streams check their users' permissions.
+   */
   epoch(): Epoch;
 }
 
 type Due = Map<Follower, Change[]>;
 
-/** What the transactions of one answer have in common. */
+/** State shared while the transactions of one poll's answer are delivered to the watchers. */
 interface Round {
   readonly hasPrevious: boolean;
   /** False if the primary has a newer view, in which a permission may be revoked (S2). */
@@ -61,23 +66,25 @@ interface Round {
 }
 
 /**
- * One long poll for all watchers (followers) of a namespace on this server. It covers all keys, so
- * its position is the progress of every follower. It never waits for a follower: one that cannot
- * accept a transaction leaves the feed, gets it from `catchUp`, and rejoins.
+ * One long poll for all etcd watchers (followers) of a namespace on this server. It covers all
+ * keys, so its position is the progress of every follower. It never waits for a follower: one that
+ * cannot accept a transaction leaves the feed, reads the history through `catchUp`, and rejoins.
  */
 export class SharedFeed {
-  /** Every follower has been offered its events up to this revision, and none after it. */
+  /**
+   * Every watcher of this feed has been offered its events up to this revision, and none after it.
+   */
   position: Revision = 0;
   /** Number of streams that are sending a large transaction. */
   largeWorks = 0;
-  /** Streams that wait for the position to advance. */
+  /** Watch streams that wait for the feed to reach a later revision. */
   readonly waiting = new Set<FollowingStream>();
   readonly catchUp: CatchUp;
   private readonly streams = new Set<FollowingStream>();
   private readonly followers = new Set<Follower>();
   private readonly index = new RangeIndex<Follower>();
   private readonly offered = new Set<FollowingStream>();
-  /** Number of followers that want replaced versions. */
+  /** Number of watchers that want the previous values of changed keys (etcd's `prev_kv`). */
   private previousWanted = 0;
   private isRunning = false;
   private turnWork = 0;
@@ -90,8 +97,9 @@ export class SharedFeed {
   }
 
   /**
-   * Returns the newest revision. Concurrent callers share one request, which starts after their
-   * calls, because it is charged to no user (R2).
+   * Returns the namespace's newest revision. Concurrent callers share one request, because no
+   * user's limit covers these requests (R2). It starts after their calls, so the result is not
+   * stale.
    */
   newestRevision(signal: AbortSignal): Promise<Revision> {
     const ask = (): Promise<Revision> => {
@@ -103,7 +111,10 @@ export class SharedFeed {
     return untilAnswered(() => (this.nextAsked ??= this.asked.then(ask, ask)), signal);
   }
 
-  /** Keeps the feed running until `close`. If it is not running, it begins after `newest`. */
+  /**
+   * Keeps the feed running until the stream is passed to `close`. A feed that was not running
+   * begins after the revision `newest`.
+   */
   open(stream: FollowingStream, newest: Revision): void {
     this.streams.add(stream);
     if (this.isRunning) return;
@@ -118,7 +129,10 @@ export class SharedFeed {
     this.waiting.delete(stream);
   }
 
-  /** Returns false if the follower still needs transactions that the feed has passed. */
+  /**
+   * Adds a watcher to the feed. Returns false if it still needs transactions that the feed has
+   * passed.
+   */
   join(follower: Follower): boolean {
     if (follower.after < this.position) return false;
     this.followers.add(follower);
@@ -174,7 +188,10 @@ export class SharedFeed {
     this.position = ordered.revision;
   }
 
-  /** Returns, for each follower, the transactions from `start` on that share its next response. */
+  /**
+   * Takes the next batch of transactions from index `start` on. Returns those that concern each
+   * watcher, and the index after the batch.
+   */
   private runFrom(changes: readonly Change[], start: number): { due: Due; end: number } {
     const due: Due = new Map();
     let leftBytes = changes.length > FEW_CHANGES ? RUN_BYTES : 0;
@@ -194,12 +211,15 @@ export class SharedFeed {
     return { due, end };
   }
 
-  /** Offers a batch of transactions to their followers. `first` is its first revision. */
+  /**
+   * Offers a batch of transactions to the watchers of their keys. `first` is the batch's first
+   * revision.
+   */
   private deliver(due: Due, first: Revision, round: Round): void {
     const { workOf, isChecked } = round;
     const deliveries = new Map<string, Delivery | null>();
     for (const [follower, changes] of due) {
-      // An earlier offer may have cancelled this follower.
+      // Delivering to an earlier watcher in this loop may have cancelled this one.
       if (!this.followers.has(follower)) continue;
       const { stream, after } = follower;
       const name = after < first ? follower.selection : `${after} ${follower.selection}`;
@@ -219,7 +239,10 @@ export class SharedFeed {
     }
   }
 
-  /** Returns the follower's events; null if the answer lacks previous values or deleted keys. */
+  /**
+   * Returns a watcher's events. Null if the poll's answer lacks previous values or deleted keys
+   * that it needs, so it must read the history.
+   */
   private deliveryOf(changes: readonly Change[], by: Selection, round: Round): Delivery | null {
     if (by.wantsPrevious && !round.hasPrevious) return null;
     const events: KeyEvent[] = [];
@@ -237,7 +260,10 @@ export class SharedFeed {
     follower.stream.onBehind(follower);
   }
 
-  /** Continues with the oldest transaction that a compaction has left. */
+  /**
+   * After a compaction has overtaken the feed, continues at the oldest revision that is left.
+   * Watchers before it leave the feed.
+   */
   private skipTo(oldest: Revision): void {
     const position = Math.max(this.position + 1, oldest - 1);
     for (const follower of this.followers) if (follower.after < position) this.dismiss(follower);
