@@ -75,7 +75,8 @@ export async function socketIoAdapter(
 class Adapters implements Shared {
   readonly log: MessageLog;
   isClosed = false;
-  readonly #byName = new Map<string, KvsAdapter>();
+  /** A dynamic namespace that was cleaned up can still have clients, beside a new one of its name. */
+  readonly #byName = new Map<string, Map<SocketNamespace, KvsAdapter>>();
 
   constructor(
     readonly keys: OrderedNamespace<string>,
@@ -84,18 +85,21 @@ class Adapters implements Shared {
   ) {
     this.log = new MessageLog(keys, revision, options.maxQueueBytes ?? 64 * 2 ** 20, {
       onMessage: (line, position) => {
-        const message = decode<Message>(line);
-        this.#byName.get(message.nsp)?.receive(message, position, line.length);
+        let message: Message | null = decode<Message>(line);
+        for (const adapter of this.#byName.get(message.nsp)?.values() ?? []) {
+          // Socket.IO changes a packet when it sends it, so each adapter needs its own copy.
+          adapter.receive(message ?? decode<Message>(line), position, line.length);
+          message = null;
+        }
       },
-      onGap: () => this.#byName.forEach((adapter) => adapter.onGap()),
+      onGap: () => this.#byName.forEach((named) => named.forEach((adapter) => adapter.onGap())),
       onError: this.onError,
     });
   }
 
   add(nsp: SocketNamespace): KvsAdapter {
     const adapter = new KvsAdapter(nsp, this);
-    this.#byName.set(nsp.name, adapter);
-    this.log.setMember(adapter.group, true);
+    this.onOpen(adapter);
     // Clients wait until the other servers count this one, or `fetchSockets` would miss them.
     const joined = adapter.init();
     nsp.use(async (_, next) => {
@@ -105,8 +109,17 @@ class Adapters implements Shared {
     return adapter;
   }
 
+  onOpen(adapter: KvsAdapter): void {
+    const named = this.#byName.get(adapter.nsp.name) ?? new Map<SocketNamespace, KvsAdapter>();
+    if (named.size === 0) this.log.setMember(adapter.group, true);
+    this.#byName.set(adapter.nsp.name, named.set(adapter.nsp, adapter));
+  }
+
   async onClose(adapter: KvsAdapter): Promise<void> {
-    if (this.#byName.get(adapter.nsp.name) !== adapter) return;
+    const named = this.#byName.get(adapter.nsp.name);
+    if (named?.get(adapter.nsp) !== adapter) return;
+    named.delete(adapter.nsp);
+    if (named.size > 0) return;
     this.#byName.delete(adapter.nsp.name);
     this.log.setMember(adapter.group, false);
     this.isClosed = this.#byName.size === 0;

@@ -1,6 +1,7 @@
 // The adapter of Socket.IO with its real server and client, for `node --test`. The process must
 // exit by itself, and an unhandled rejection fails it.
 import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -9,6 +10,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
 
 import { socketIoAdapter } from '@kvsdb/client/socket-io';
 import { open } from '@kvsdb/server';
@@ -168,6 +170,60 @@ test('a dynamic namespace has its own events, and counts only the servers that h
   await until(async () => (await one.of(nsp).adapter.serverCount()) === 1);
 });
 
+test('a client gets events although its dynamic namespace was cleaned up during its middleware', async (t) => {
+  const [one, other] = await start(t, { server: { cleanupEmptyChildNamespaces: true } });
+  const nsp = '/team';
+  one.of(/^\/team/).use(async (socket, proceed) => {
+    if (socket.handshake.auth.isSlow) {
+      first.close();
+      await until(() => !one._nsps.has(nsp));
+    }
+    proceed();
+  });
+  const first = await visit(t, one, { nsp });
+  const slow = await visit(t, one, { nsp, auth: { isSlow: true } });
+  // Socket.IO creates a second namespace with the same name for this client.
+  const last = await visit(t, one, { nsp });
+  other.of(nsp).emit('m', 1);
+  await assertGets(last, [1]);
+  await assertGets(slow, [1]);
+  slow.close();
+  other.of(nsp).emit('m', 2);
+  await assertGets(last, [1, 2]);
+});
+
+test('idle servers are counted again after their keys were cleared', async (t) => {
+  const [one, other] = await start(t);
+  const socket = await visit(t, other);
+  await events.clear({ prefix: one.prefix });
+  await until(async () => (await events.count({ prefix: `${one.prefix}servers/` })) === 2);
+  assert.equal((await one.fetchSockets()).length, 1);
+  one.emit('m', 1);
+  await assertGets(socket, [1]);
+});
+
+test('a restore of a backup under running servers repeats no message, and sessions are still recovered', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'kvs-socket-io-'));
+  t.after(() => rmSync(directory, { recursive: true, force: true }));
+  const file = join(directory, 'backup.kvs');
+  const env = { ...process.env, KVS_URL: cluster.url };
+  const run = (...args) => promisify(execFile)('node_modules/.bin/kvs-client', args, { env });
+  const [one, other] = await start(t, { server: RECOVERY });
+  const socket = await visit(t, other);
+  one.emit('m', 1);
+  await assertGets(socket, [1]);
+  await run('backup', file);
+  one.emit('m', 2);
+  await assertGets(socket, [1, 2]);
+  await run('restore', file, '--namespace', 'events', '--existing', 'replace');
+  one.emit('m', 3);
+  await assertGets(socket, [1, 2, 3]);
+  // The restore has raised the revisions to more than 2^44.
+  const auth = await cut(other, socket);
+  for (const number of [4, 5]) one.emit('m', number);
+  await assertGets(await visit(t, one, { auth }), [4, 5]);
+});
+
 test('a message that is too large, cannot be serialized or overflows the queue fails alone', async (t) => {
   const [one, other] = await start(t, { adapter: { maxQueueBytes: 2 ** 21 } });
   const socket = await visit(t, other);
@@ -252,7 +308,7 @@ test('a malformed, forged or compacted offset recovers no session', async (t) =>
   io.emit('m', 'before');
   await assertGets(witness, ['before']);
   const earlier = witness.offset;
-  const moved = (offset, by) => offset.replace(/^\d+/, (position) => Number(position) + by);
+  const moved = (offset, by) => offset.replace(/^\d+/, (at) => BigInt(at) + BigInt(by));
   const isRecovered = async (change) => {
     const socket = await visit(t, io);
     const { id } = socket;

@@ -30,6 +30,8 @@ export interface Shared {
   readonly log: MessageLog;
   /** Must not throw. */
   onError(error: unknown): void;
+  /** Delivers messages to the adapter until `onClose`. May be called repeatedly. */
+  onOpen(adapter: KvsAdapter): void;
   onClose(adapter: KvsAdapter): Promise<void>;
 }
 
@@ -93,7 +95,7 @@ export class KvsAdapter extends ClusterAdapter {
   }
 
   /** `length`: that of the stored message. */
-  receive(message: Message, position: number, length: number): void {
+  receive(message: Message, position: bigint, length: number): void {
     if (message.to !== undefined) {
       if (message.to === this.uid) this.#onResponse(message as unknown as ClusterResponse);
       return;
@@ -158,7 +160,10 @@ export class KvsAdapter extends ClusterAdapter {
     super.addAll(sid, rooms);
     // A socket joins the room of its id when it connects, after the middleware.
     const socket = this.nsp.sockets.get(sid);
-    if (this.#recovery === null || socket === undefined) return;
+    if (socket === undefined) return;
+    // `cleanupEmptyChildNamespaces` closes an adapter even while a client is in the middleware.
+    this.#shared.onOpen(this);
+    if (this.#recovery === null) return;
     const events = this.#recovery.onConnect(sid);
     if (events === null) socket.conn.close();
     for (const data of events ?? []) {

@@ -1,7 +1,8 @@
 // The messages of all Socket.IO servers, in one order (decision 54). The keys below the prefix:
 //
 //   messages              the last batch: its id, then one message in each line. The log is the
-//                         history of this key.
+//                         history of this key. It has its writer's lease, so that a restore of a
+//                         backup does not write it again.
 //   fences/ID             exists while the batches of one server may commit. It has its lease.
 //   servers/HASH/SERVER   that server has the Socket.IO namespace with this hash. It has its lease.
 //   sessions/HASH/PID     a disconnected client, until it is recovered or expires.
@@ -17,7 +18,7 @@ import { briefly, onAbort } from '../../signals.js';
 import { encode } from './format.js';
 
 const MESSAGES = 'messages';
-/** The position of a message is its revision times this, plus its index in the batch. */
+/** Most messages in a batch. */
 const BATCH_MESSAGES = 4096;
 /** Leaves space for the id of the batch. */
 const BATCH_BYTES = LIMITS.valueBytes - 64;
@@ -32,7 +33,7 @@ const FINAL = new Set(['CLOSED', 'WRONG_NAMESPACE', 'WRONG_CLUSTER']);
 
 export interface LogCallbacks {
   /** Receives each message once and in order, also those of this server. */
-  onMessage(line: string, position: number): void;
+  onMessage(line: string, position: bigint): void;
   /** Messages were compacted before this server read them. */
   onGap(): void;
   /** Must not throw. */
@@ -85,7 +86,7 @@ export class MessageLog {
   readonly #changed = new Set<string>();
   /** The last revision of `messages` that was delivered; 0: none. */
   #delivered = 0;
-  #position: number;
+  #position: bigint;
 
   /** `revision`: any that the namespace has had. */
   constructor(
@@ -99,7 +100,7 @@ export class MessageLog {
   }
 
   /** Every message that is delivered from now on has a greater position. */
-  get position(): number {
+  get position(): bigint {
     return this.#position;
   }
 
@@ -162,12 +163,12 @@ export class MessageLog {
   }
 
   /** Resolves when the batch that has this position was delivered, or a later one. */
-  reached(position: number, signal?: AbortSignal): Promise<void> {
+  reached(position: bigint, signal?: AbortSignal): Promise<void> {
     return this.#until(() => endOf(this.#delivered) >= position, signal);
   }
 
   /** Yields the messages from a position that was `reached` to the last one delivered by now. */
-  replay(from: number, signal: AbortSignal): AsyncGenerator<[string, number]> {
+  replay(from: bigint, signal: AbortSignal): AsyncGenerator<[string, bigint]> {
     return replay(this.keys, from, this.#delivered, signal);
   }
 
@@ -196,7 +197,7 @@ export class MessageLog {
     let after: number | null = null;
     const read = async (): Promise<void> => {
       after ??= await this.keys.revision(this.#call);
-      this.#position = Math.max(this.#position, endOf(after));
+      if (endOf(after) > this.#position) this.#position = endOf(after);
       this.#notify();
       try {
         for await (const event of await this.keys.watch(
@@ -247,10 +248,12 @@ export class MessageLog {
   /** Returns the revision of the event, if it has a change. */
   #deliver({ changes: [change] }: WatchEvent<string>): number | undefined {
     if (change === undefined) return undefined;
+    // The keys of this server may have been cleared, too, so the next batch writes them again.
+    if (change.deleted) for (const group of this.#groups) this.#changed.add(group);
     const [id, ...lines] = linesOf(change.value);
     if (this.#batch !== null && this.#batch.id === id) this.#batch.isSeen = true;
     for (const [index, line] of lines.entries()) {
-      this.#position = change.version * BATCH_MESSAGES + index;
+      this.#position = positionOf(change.version, index);
       try {
         this.callbacks.onMessage(line, this.#position);
       } catch (error) {
@@ -290,7 +293,7 @@ export class MessageLog {
       this.#fence = key;
     }
     const id = `${this.#id}/${(this.#batches += 1)}`;
-    const { count, steps } = stepsOf(id, this.#queue);
+    const { count, steps } = stepsOf(id, this.#queue, lease);
     const groups = [...this.#changed].slice(0, BATCH_KEYS);
     for (const group of groups) {
       const key = `servers/${group}/${this.#id}`;
@@ -365,9 +368,14 @@ export class MessageLog {
   }
 }
 
+/** A bigint, because a restore of a backup raises the revisions so far that it exceeds 2^53. */
+function positionOf(revision: number, index: number): bigint {
+  return BigInt(revision) * BigInt(BATCH_MESSAGES) + BigInt(index);
+}
+
 /** Returns the greatest position of a revision. */
-function endOf(revision: number): number {
-  return (revision + 1) * BATCH_MESSAGES - 1;
+function endOf(revision: number): bigint {
+  return positionOf(revision, BATCH_MESSAGES - 1);
 }
 
 function linesOf(batch = ''): string[] {
@@ -378,6 +386,7 @@ function linesOf(batch = ''): string[] {
 function stepsOf(
   id: string,
   queue: readonly Waiting[],
+  lease: Lease,
 ): { count: number; steps: Action<string>[] } {
   const steps: Action<string>[] = [];
   let [value, count, total] = [id, 0, 0];
@@ -388,22 +397,22 @@ function stepsOf(
     else steps.push({ set: target.key, value: line, ttlMs: target.ttlMs, previous: false });
     count += 1;
   }
-  steps.push({ set: MESSAGES, value, previous: false });
+  steps.push({ set: MESSAGES, value, lease, previous: false });
   return { count, steps };
 }
 
 /** Throws unless it has yielded all messages from a position through the revision `last`. */
 async function* replay(
   keys: OrderedNamespace<string>,
-  from: number,
+  from: bigint,
   last: number,
   signal: AbortSignal,
-): AsyncGenerator<[string, number]> {
-  const after = Math.floor(from / BATCH_MESSAGES) - 1;
+): AsyncGenerator<[string, bigint]> {
+  const after = Number(from / BigInt(BATCH_MESSAGES)) - 1;
   for await (const { changes } of await keys.watch({ key: MESSAGES }, { after, signal })) {
     for (const { value, version } of changes) {
       for (const [index, line] of linesOf(value).slice(1).entries()) {
-        const position = version * BATCH_MESSAGES + index;
+        const position = positionOf(version, index);
         if (position >= from) yield [line, position];
       }
       if (version >= last) return;

@@ -15,17 +15,18 @@ const REPLAY_LENGTH = 64 * 2 ** 20;
 const MISSED_LENGTH = 8 * 2 ** 20;
 const RESTORE_MS = 10_000;
 const PID = /^[\w-]{1,64}$/;
-const OFFSET = /^([1-9]\d{0,15})-\w{1,64}$/;
+const OFFSET = /^([1-9]\d{0,19})-\w{1,64}$/;
 
 /** The rooms of a socket, each with the position of the log at which it joined. */
-type Rooms = Map<string, number>;
+type Rooms = Map<string, bigint>;
 
+/** Its positions are decimal strings, because JSON has no bigint. */
 interface StoredSession {
   readonly sid: string;
-  readonly rooms: [string, number][];
+  readonly rooms: (readonly [string, string])[];
   readonly data: unknown;
   /** The position of the log at the disconnection. */
-  readonly end: number;
+  readonly end: string;
 }
 
 /** A socket that is recovered and not connected yet, so broadcasts do not reach it. */
@@ -37,7 +38,7 @@ interface Returning {
 }
 
 /** The sender's random id keeps clients from guessing the offset of a message. */
-export function offsetOf({ uid }: ClusterMessage, position: number): string {
+export function offsetOf({ uid }: ClusterMessage, position: bigint): string {
   return `${position}-${uid}`;
 }
 
@@ -70,8 +71,8 @@ export class Recovery {
   }
 
   persist({ sid, pid, data }: Omit<Session, 'missedPackets'>, ttlMs: number): void {
-    const rooms = [...(this.#rooms.get(sid) ?? [])];
-    const stored: StoredSession = { sid, rooms, data, end: this.log.position };
+    const rooms = Array.from(this.#rooms.get(sid) ?? [], ([room, at]) => [room, `${at}`] as const);
+    const stored: StoredSession = { sid, rooms, data, end: `${this.log.position}` };
     const target = { key: this.sessions + pid, ttlMs: wholeMs(Math.max(1, ttlMs)) };
     this.log.send(`the session of the socket ${sid}`, stored, target);
   }
@@ -89,7 +90,7 @@ export class Recovery {
   }
 
   /** Keeps a message for the sockets that are about to connect. */
-  onMessage(message: ClusterMessage, position: number, length: number): void {
+  onMessage(message: ClusterMessage, position: bigint, length: number): void {
     for (const [sid, returning] of this.#returning) {
       const event = eventFor(sid, returning.rooms, message, position);
       if (event === null) continue;
@@ -117,9 +118,9 @@ export class Recovery {
     const entry = (await this.keys.transact(take, { signal })).results[0]?.[0];
     if (entry === undefined) return null;
     const { sid, data, end, rooms: joined } = decode<StoredSession>(entry.value);
-    const rooms = new Map(joined);
-    const from = Number.parseInt(offset, 10);
-    if (from <= (rooms.get(sid) ?? Infinity) || from > end) return null;
+    const rooms = new Map(joined.map(([room, at]) => [room, BigInt(at)]));
+    const from = BigInt(OFFSET.exec(offset)![1]!);
+    if (from <= (rooms.get(sid) ?? Infinity) || from > BigInt(end)) return null;
     await this.log.reached(from, signal);
 
     // The replay ends exactly where `onMessage` begins.
@@ -139,7 +140,7 @@ export class Recovery {
     sid: string,
     returning: Returning,
     offset: string,
-    messages: AsyncIterable<[string, number]>,
+    messages: AsyncIterable<[string, bigint]>,
   ): Promise<unknown[][] | null> {
     let events: unknown[][] | null = null;
     let replayed = 0;
@@ -170,7 +171,7 @@ function eventFor(
   sid: string,
   rooms: Rooms,
   message: ClusterMessage,
-  position: number,
+  position: bigint,
 ): unknown[] | null {
   if (message.type !== MessageType.BROADCAST) return null;
   const { opts, requestId } = message.data;
