@@ -75,7 +75,7 @@ export async function socketIoAdapter(
 class Adapters implements Shared {
   readonly log: MessageLog;
   isClosed = false;
-  /** A dynamic namespace that was cleaned up can still have clients, beside a new one of its name. */
+  /** A name can have several, because a namespace that was cleaned up may still have clients. */
   readonly #byName = new Map<string, Map<SocketNamespace, KvsAdapter>>();
 
   constructor(
