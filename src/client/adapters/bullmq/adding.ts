@@ -32,7 +32,12 @@ export type Added = { readonly id: string; readonly isNew: boolean } | { readonl
 
 export function newJob(json: JobJson, id: string | undefined): Job {
   const { name, data, opts, timestamp, parent, parentKey, repeatJobKey, deduplicationId } = json;
-  const numbers = { timestamp, delay: json.delay ?? opts.delay ?? 0, priority: opts.priority ?? 0 };
+  // Redis also takes numbers as text, and `+` would join those.
+  const numbers = {
+    timestamp: Number(timestamp),
+    delay: Number(json.delay ?? opts.delay) || 0,
+    priority: Number(opts.priority) || 0,
+  };
   const links = { parent, parentKey, repeatJobKey, deduplicationId };
   return { id: id ?? '', name, data, opts, ...numbers, ...links };
 }

@@ -60,7 +60,11 @@ export class Batcher {
   private receipt = { key: '', version: 0 };
   private commits = 0;
 
-  constructor(private readonly storage: Storage) {
+  constructor(
+    private readonly storage: Storage,
+    /** True for the refusals of a commit that patient operations wait through. */
+    private readonly isOutage: (error: unknown) => error is KvsError,
+  ) {
     this.replaceReceipt();
   }
 
@@ -89,7 +93,7 @@ export class Batcher {
         await this.runBatch();
         failures = 0;
       } catch (error) {
-        this.fail(this.queue, error, isTransient(error));
+        this.fail(this.queue, error, this.isOutage(error));
         if (this.queue.size > 0) await sleep(backoffMs(failures++, OUTAGE_PAUSE_MS));
       }
     }
@@ -110,7 +114,7 @@ export class Batcher {
       batch = batch.slice(0, outcomes.length - Number(isTooMany));
       if (isTooMany) continue;
       const result = await this.commit(tx, batch).catch((error: unknown) => {
-        if (isTransient(error)) throw error;
+        if (this.isOutage(error)) throw error;
         // A refusal must reach only the operation that caused it.
         if (batch.length === 1 && attempts.isCareful) this.fail(batch, error, false);
         batch = batch.slice(0, Math.ceil(batch.length / 2));
@@ -200,7 +204,7 @@ export class Batcher {
         this.receipt.version = receipt.version;
         return receipt.value === name ? receipt.version : 0;
       } catch (error) {
-        if (!isTransient(error)) break;
+        if (!this.isOutage(error)) break;
         this.fail(batch, unknown, true);
         const why = `the call was not sent, because an earlier one got no answer: ${error.message}`;
         this.fail(this.queue, KvsError.ofCode(Code.Unavailable, why), true);

@@ -122,8 +122,10 @@ export class Changes extends Queries {
     repeat: RepeatableOptions,
     options: JobsOptions,
   ): Promise<[string, number]> {
-    const [offset, opts] = [repeat.offset ?? undefined, unlessEmpty(JSON.stringify(template))];
-    const wanted = { ...repeat, next, offset, data: unlessEmpty(data), opts };
+    // Redis also takes numbers as text, and `+` would join those.
+    const [every, offset] = [Number(repeat.every) || undefined, Number(repeat.offset) || undefined];
+    const opts = unlessEmpty(JSON.stringify(template));
+    const wanted = { ...repeat, next, every, offset, data: unlessEmpty(data), opts };
     const bytes = data.length;
     return this.run((tx) => upsertScheduler(tx, this.queue, id, wanted, options), { bytes });
   }

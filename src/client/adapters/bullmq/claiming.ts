@@ -46,6 +46,7 @@ export class Claiming extends Changes {
   readonly maximumBlockTimeout = 60;
   /** Set if the last claim found nothing: only a change after this revision can alter that. */
   private idle: { readonly revision: number; readonly isBlocked: boolean } | null = null;
+  private ownHead: Head | undefined;
   private start: Promise<void> | undefined;
   private lastLock = { key: '', durationMs: 0, sharedUntilMs: 0 };
 
@@ -120,8 +121,9 @@ export class Claiming extends Changes {
     }
   }
 
+  /** The store forgets heads, and a worker that always got a new one could never claim a job. */
   protected get head(): Head {
-    return this.store.headOf(this.queue);
+    return (this.ownHead ??= this.store.headOf(this.queue));
   }
 
   /** Claims the next job in a transaction. Pass the result to `deliver` after the commit. */

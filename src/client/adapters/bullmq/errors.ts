@@ -28,6 +28,11 @@ export function isTransient(error: unknown): error is KvsError {
   return error instanceof KvsError && error.retryable;
 }
 
+/** True if a quota or a disk is full. */
+export function isOutOfSpace(error: unknown): error is KvsError {
+  return hasCode(error, 'QUOTA_EXCEEDED') || hasCode(error, 'DISK_FULL');
+}
+
 /** True if a transaction exceeds a limit of its bytes or its steps. */
 export function isOversized(error: unknown): error is KvsError {
   return hasCode(error, 'TOO_LARGE') || hasCode(error, 'TOO_MANY_STEPS');

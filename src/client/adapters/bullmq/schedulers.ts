@@ -8,7 +8,8 @@ import { discard, remove } from './removal.js';
 import type { Transaction } from './transaction.js';
 
 /** BullMQ reads these fields by their names. */
-export interface Scheduler extends Omit<RepeatableOptions, 'offset'> {
+export interface Scheduler extends Omit<RepeatableOptions, 'every' | 'offset'> {
+  readonly every?: number | undefined;
   /** The time of the job that it has added last, ms. */
   readonly next: number;
   readonly offset?: number | undefined;
@@ -81,14 +82,16 @@ export async function upsertScheduler(
     const previous = old?.every === every ? old.next : undefined;
     const isKept = isReplaced && previous !== undefined;
     next = isKept ? previous : Math.floor(nextTime(every, previous, wanted));
-    if (!isReplaced) offset ||= next % every;
   }
+  if (!isReplaced) offset ||= every ? next % every : 0;
   if (isReplaced) await discard(tx, keys, former);
   for (let skipped = 0; await tx.get(keys.job(jobIdOf(id, next))); skipped += 1) {
-    if (!every) throw refusal(Refusal.SchedulerJobIdCollision, id, 'addJobScheduler');
+    if (!every && !isReplaced)
+      throw refusal(Refusal.SchedulerJobIdCollision, id, 'addJobScheduler');
     if (skipped === MOST_SKIPPED)
       throw refusal(Refusal.SchedulerJobSlotsBusy, id, 'addJobScheduler');
-    next += every;
+    // Redis overwrites the job that a pattern meets, even while it runs. This takes the next id.
+    next += every ?? 1;
   }
   const scheduler = { ...wanted, next, offset: offset ?? old?.offset, ic: old?.ic ?? 1 };
   return schedule(tx, keys, id, scheduler, options);
