@@ -173,7 +173,7 @@ export function viewFromWire(view: wire.View): View {
   if (table.rows.length % Math.max(1, parameters.bucketCount) !== 0) {
     throw new WireError(
       `the cluster view has ${table.rows.length} buckets, which is not a multiple of ` +
-        `${parameters.bucketCount}`,
+        `the bucket count ${parameters.bucketCount}`,
     );
   }
   for (const { log, replicas, target } of view.logs) {

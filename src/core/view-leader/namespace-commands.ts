@@ -86,8 +86,7 @@ export class NamespaceCommands {
     const unused = Math.max(first - 1, ...numbers) + 1;
     const number = history === null ? unused : this.withOwnBucket(unused);
     if (number > last) {
-      const what =
-        `a cluster can create ${last - first + 1} namespaces of this kind in ` + 'its lifetime';
+      const what = `a cluster can ever create ${last - first + 1} namespaces of this kind`;
       return unchanged('TOO_MANY', `${what}; clear an existing one and use it again`);
     }
     const pool = this.poolFor(replicas);

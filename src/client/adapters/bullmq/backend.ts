@@ -65,8 +65,7 @@ export class Backend extends Finishing implements IQueueBackend {
     });
     if (ids.length === entries.length) return ids;
     const count = entries.length - ids.length;
-    const why =
-      `the parent jobs of ${count} jobs changed during the call; the other ` + 'jobs were added';
+    const why = `the parent jobs of ${count} jobs changed during the call; all others were added`;
     throw new KvsError(
       'CONFLICT',
       why,

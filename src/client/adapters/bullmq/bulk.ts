@@ -119,8 +119,7 @@ export class Bulk {
       options.atCommit?.(tx);
     });
     return this.complete().catch((error: Error) => {
-      const why =
-        `all ${this.count} changes to jobs are committed, but not all are ` + 'carried out yet';
+      const why = `all ${this.count} changes to jobs are committed, but not all are applied yet`;
       const hint = 'do not repeat the call; a worker will carry out the rest';
       throw new KvsError('OUTCOME_UNKNOWN', `${why}: ${error.message}`, hint, 6, false, 'unknown');
     });
