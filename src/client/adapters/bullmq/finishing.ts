@@ -91,7 +91,7 @@ export class Finishing extends Claiming {
       });
     } catch (error) {
       if (!hasCode(error, 'TOO_LARGE')) throw error;
-      const what = `job ${id} is too large with its data and its result (${error.message})`;
+      const what = `job ${id} is too large with its result and its data (${error.message})`;
       throw tooLarge(what, 'store the result elsewhere, and return its key');
     }
   }
