@@ -5,7 +5,8 @@ import { SCENARIOS } from '../scenarios.js';
 
 /** Returns the link to the section of a scenario. */
 export function anchorOf(scenario: string): string {
-  return `#${SCENARIOS[scenario]!.title.toLowerCase().replaceAll(' ', '-')}`;
+  const words = SCENARIOS[scenario]!.title.replace(/[^\w -]/g, '');
+  return `#${words.toLowerCase().replaceAll(' ', '-')}`;
 }
 
 /** Returns a list in Markdown. It leaves out a line whose results are missing. */
