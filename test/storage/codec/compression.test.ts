@@ -1,12 +1,12 @@
 import { Buffer } from 'node:buffer';
 import { randomBytes } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 
 import { expect, test } from '@jest/globals';
 
 import { compress, decompress } from '../../../src/storage/codec/compression.js';
 
-const TEXT = readFileSync('package-lock.json').subarray(1, 65_536);
+const USERS = Array.from({ length: 2000 }, (_, id) => ({ id, email: `user-${id}@example.com` }));
+const TEXT = Buffer.from(JSON.stringify(USERS, null, 2)).subarray(1, 65_536);
 
 test.each([
   ['a short text', TEXT.subarray(0, 2048), 0.7],
