@@ -80,7 +80,7 @@ const tool = (name: string, ...args: string[]): Promise<string> =>
 describe('the client', () => {
   const file = (path: string): string => join(bare, 'node_modules/@kvsdb/client', path);
 
-  test('has no dependencies, and less than 2.5 MB', () => {
+  test('has no dependencies, and less than 2.74 MB', () => {
     const manifest = JSON.parse(readFileSync(file('package.json'), 'utf8'));
     // npm enforces the versions of optional peers, too.
     const kinds = Object.keys(manifest).filter((name) => /dependencies/i.test(name));
