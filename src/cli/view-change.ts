@@ -1,6 +1,7 @@
 import type {
   FinishedMove,
   GetStatusResponse,
+  MemberStatus,
   ViewChangeStatus,
 } from '../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit, failureOf } from './exit-code.js';
@@ -98,12 +99,17 @@ export function movedFields(done: FinishedMove): Record<string, unknown> {
   };
 }
 
-/** Describes a view change that has finished. */
-export function movedLine(done: FinishedMove): string {
+/**
+ * Describes a view change that has finished. The least possible move counts only the replicas that
+ * servers gain in number. It is omitted if it is 0, and with shards, because a server that changes
+ * its shard must exchange all its replicas.
+ */
+export function movedLine(done: FinishedMove, members: readonly MemberStatus[] = []): string {
   const { replicasMoved, replicasLeast, recordsMoved, elapsedMs } = done;
   const records = `${plural(recordsMoved, 'record')}, in ${(elapsedMs / 1000).toFixed(1)} s`;
-  const least = `(least possible ${count(replicasLeast)})`;
-  return `moved ${plural(replicasMoved, 'replica')} ${least}, ${records}`;
+  const hasShards = members.some(({ member }) => (member?.shard ?? 0) > 0);
+  const least = replicasLeast === 0 || hasShards ? '' : ` (least possible ${count(replicasLeast)})`;
+  return `moved ${plural(replicasMoved, 'replica')}${least}, ${records}`;
 }
 
 /** Draws a share between 0 and 1 as a bar. */

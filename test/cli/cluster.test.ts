@@ -337,6 +337,28 @@ test('a drain is not reported as finished because another cluster lacks the serv
   });
 });
 
+test('`rebalance status` shows its table only while data moves', async () => {
+  const moving = await kvsClient(['rebalance', 'status'], { status });
+  expect(moving.stdout).toMatch(/^SERVER {2,}TO SEND /m);
+  expect(moving.stdout).not.toContain('…');
+  const viewChange = { ...status.viewChange!, phase: 'idle' };
+  const done = await kvsClient(['rebalance', 'status'], { status: { ...status, viewChange } });
+  expect(done.stdout).not.toContain('TO SEND');
+  expect(done.stdout).toMatch(/\ntransfers none: no server is sending or receiving data\n$/);
+});
+
+test.each([
+  ['prints the least possible move', 3, 0, 'moved 4 replicas (least possible 3), 9 records'],
+  ['omits a least possible move of 0', 0, 0, 'moved 4 replicas, 9 records'],
+  ['omits the least possible move with shards', 1, 2, 'moved 4 replicas, 9 records'],
+])('`rebalance wait` %s', async (_, replicasLeast, shard, expected) => {
+  const members = [{ ...status.members[0]!, member: { ...member(1, MemberState.Up), shard } }];
+  const viewChange = { ...status.viewChange!, phase: 'idle' };
+  const lastMove = { replicasMoved: 4, replicasLeast, recordsMoved: 9, elapsedMs: 100 };
+  const fakes = { status: { ...status, members, viewChange, lastMove } };
+  expect((await kvsClient(['rebalance', 'wait'], fakes)).stdout).toContain(expected);
+});
+
 test.each(['idle', 'waiting'])('JSON has no counts of a former change when %s', async (phase) => {
   const members = [{ ...status.members[0]!, recordsToSend: 9, recordsSent: 9 }];
   const fakes = { status: { ...status, members, viewChange: { ...status.viewChange!, phase } } };

@@ -42,7 +42,6 @@ test.each([
   'view',
   'leader list',
   'upgrade status',
-  'rebalance status',
   'placement compare',
   'placement preview --add 1',
 ])('the table of `%s` fits without a cut', async (command) => {

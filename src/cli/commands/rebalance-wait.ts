@@ -44,7 +44,7 @@ async function wait(session: Session, wanted: number): Promise<void> {
   if (session.surroundings.interrupted.aborted) return;
   const { epoch, lastMove } = last;
   const servers = serversIn(last);
-  const moved = lastMove === undefined ? '' : `; ${movedLine(lastMove)}`;
+  const moved = lastMove === undefined ? '' : `; ${movedLine(lastMove, last.members)}`;
   await session.output.result(
     { epoch, servers, ...(lastMove && movedFields(lastMove)) },
     `epoch ${epoch}: ${plural(servers, 'server')}${moved}`,

@@ -108,7 +108,8 @@ async function showRebalance(session: Session): Promise<void> {
   if (viewChange === undefined) {
     throw new CommandError(
       'OLD_LEADER',
-      'the view leader does not report the state of the rebalancing',
+      'the view leader does not report the state of the rebalancing; it may run an older ' +
+        'version of kvs',
       '',
       Exit.Refused,
     );
@@ -170,7 +171,10 @@ function rebalanceScreen(
     ...(left === '' ? [] : [`time left ${left}`]),
     ...warnings.map(([name = '', text]) => `${name.padEnd(9)} ${text}`),
   ];
-  if (isOver(change) && answer.lastMove) lines.push(`last      ${movedLine(answer.lastMove)}`);
+  if (isOver(change)) {
+    if (answer.lastMove) lines.push(`last      ${movedLine(answer.lastMove, answer.members)}`);
+    return [...lines, 'transfers none: no server is sending or receiving data'].join('\n');
+  }
   const head = ['SERVER', 'ID', 'TO SEND', 'SENT', 'BYTES SENT', 'TO GET', 'GOT'];
   const cells = rows.map((row) => [
     String(row.member?.ordinal ?? ''),
