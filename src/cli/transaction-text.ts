@@ -73,7 +73,8 @@ function partsOf(
   place: string,
 ): { words: string[]; isPrefix: boolean; lease: Int64; previous: boolean } {
   const found: string[] = line.match(ONE_WORD) ?? [];
-  if (found.join('') !== line) throw wrong(place, 'has a quote that does not end its word');
+  if (found.join('') !== line)
+    throw wrong(place, 'has an unclosed quote, or text directly after a closing quote');
   const parts = { words: [] as string[], isPrefix: false, lease: 0 as Int64, previous: false };
   const rest = found.map((word) => word.trim()).values();
   for (const word of rest) {

@@ -51,7 +51,7 @@ export function refuseChangedProgram(command: Command, argv: readonly string[]):
   const words = command.processedArgs.at(-1) as readonly string[];
   if (words.every((word, at) => word === argv.at(at - words.length))) return;
   throw CommandError.usage(
-    'options stand after the name of the command to run, so they are ambiguous',
+    'options after the command to run are ambiguous: they may be meant for it or for kvs-client',
     'write -- before the command to run',
   );
 }

@@ -190,7 +190,7 @@ export class Handle implements Record<Method, unknown> {
       } catch (error) {
         if (deleted === 0 || !(error instanceof KvsError)) throw error;
         const { code, message, hint, exitCode, retryable, cause } = error;
-        const why = `${message}; ${deleted} keys were deleted before`;
+        const why = `${message}; ${deleted} keys were deleted before this error`;
         throw new KvsError(code, why, hint, exitCode, retryable, 'unknown', cause);
       }
       return { deleted };

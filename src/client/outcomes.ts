@@ -44,7 +44,7 @@ export function reasonFor(call: Call, views: Views, trouble: ReadonlyMap<string,
   if (lastRefusal !== null) {
     // The refusal says what became of its own attempt only.
     const isOfOther = isUnknown(call) && CODES[lastRefusal.code].noEffect;
-    const other = isOfOther ? 'one attempt has no known outcome, and another was refused: ' : '';
+    const other = isOfOther ? 'one attempt may have taken effect, and another was refused: ' : '';
     return `no result in time: ${other}${refusalIn(view, lastRefusal)}`;
   }
   const waits = isWrite(operation) ? ', and may wait for another replica' : '';

@@ -33,7 +33,9 @@ import { RefusedServers } from './refused-servers.js';
 
 const NEARLY_FULL = "the view leader's disk is nearly full";
 const DISK_IS_FULL = "the view leader's disk is full: the view cannot change";
-const STORE_FULL = 'the view nearly fills its store: remove users, permissions or tokens';
+const STORE_FULL =
+  "the cluster's metadata has nearly reached the size limit of the view store: remove users, " +
+  'permissions or tokens';
 
 /** What a tenure (one period as the active view leader) needs of the process that runs it. */
 export interface TenureHost {
@@ -279,7 +281,7 @@ export class LeaderDriver {
       const { emptied, ...member } = one.member;
       if (!emptied || this.durable.members.get(member.ordinal)?.emptied) return one;
       if (viewChange.phase === 'idle') viewChange.phase = 'dropping';
-      return { ...one, member, drainWaitsFor: 'the view is not stored yet' };
+      return { ...one, member, drainWaitsFor: 'the view leader has not saved the change yet' };
     });
     return { ...status, members, viewChange, warnings: status.warnings.map(named) };
   }

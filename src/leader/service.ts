@@ -384,7 +384,9 @@ function serveHeartbeats(
       if (message.type === 'heartbeat' && server === 0) {
         const certificate = driver.view.members.get(message.ordinal)?.certificate;
         if (!isOf(senderOf(call), certificate)) {
-          const why = `the certificate is not that of server ${message.ordinal}`;
+          const why =
+            `the caller's certificate is not the one that server ${message.ordinal} registered ` +
+            'with';
           call.emit('error', preconditionError('WRONG_CERTIFICATE', why));
           return;
         }

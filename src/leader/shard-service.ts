@@ -30,7 +30,10 @@ export function shardService(
       const { policy } = driver.view.parameters;
       if (policy === 'shards')
         done(null, shardsOf(driver.view, driver.status().members, driver.machine));
-      else done(preconditionError('NO_SHARDS', `the policy is ${policy}, which has no shards`));
+      else
+        done(
+          preconditionError('NO_SHARDS', `the placement policy is ${policy}, which has no shards`),
+        );
     }),
     addShardMember: whenReady((driver, call, done) => {
       const { shard, id } = call.request;

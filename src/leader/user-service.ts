@@ -16,8 +16,8 @@ import type { WhenReady } from './when-ready.js';
 
 const VERSIONS_AHEAD = unchanged(
   'VERSIONS_AHEAD',
-  "the versions of the whole cluster would be ahead of the view leader's clock; correct that " +
-    'clock or the one of this machine, or add --with-versions',
+  'the restore would raise the version numbers of all keys in the cluster ahead of the view ' +
+    "leader's clock; correct that clock or the one of this machine, or add --with-versions",
 );
 
 /** The operations of the view leader's service on users and backups, for administrators. */

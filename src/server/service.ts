@@ -24,7 +24,13 @@ export function keyValueService(
     (call: object, done: sendUnaryData<GetServerViewResponse>) => {
       const { view } = inbound;
       if (view !== null) done(null, { view: sharedView(view, userOf(call)) });
-      else done(serviceError(Code.Unavailable, 'this server has no view yet'));
+      else
+        done(
+          serviceError(
+            Code.Unavailable,
+            'this server has not received the cluster configuration (view) yet',
+          ),
+        );
     };
   return {
     exchange: (call: FrameCall) => {

@@ -58,13 +58,13 @@ export function typedEngineError(error: Error): Error {
   const cause = systemCode(error) === 'FAILED' ? toError(error.cause ?? error) : error;
   if (systemCode(cause) === 'LEVEL_CORRUPTION') {
     const message =
-      `The state engine has read a damaged block, which was not served: ${cause.message}. ` +
+      `The storage engine has read a damaged block, which was not served: ${cause.message}. ` +
       'Check the disk. The next start verifies all tables, and acts as --if-damaged says.';
     return new StorageError('DAMAGED', message, { cause });
   }
   // A synchronous read has no code for it.
   if (!error.message.startsWith('IO error: ')) return error;
-  const message = `The state engine has failed: ${error.message}. ${remedyFor(error)}`;
+  const message = `The storage engine has failed: ${error.message}. ${remedyFor(error)}`;
   return new StorageError('FAILED', message, { cause: error });
 }
 

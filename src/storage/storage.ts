@@ -182,7 +182,7 @@ export async function openStorage(
 function checkSpan(path: string, log: Log, replayFrom: number, logEnd: number): void {
   if (replayFrom >= log.start && logEnd <= log.end) return;
   throw damaged(
-    `The log in ${path} spans ${log.start} to ${log.end}, but the state engine needs ` +
+    `The log in ${path} spans ${log.start} to ${log.end}, but the storage engine needs ` +
       `${replayFrom} to ${logEnd}: log files are missing. Nothing was changed.`,
   );
 }
@@ -200,7 +200,7 @@ async function checkNew(path: string, log: Log): Promise<void> {
   });
   if (snapshots.size === 0) return;
   throw damaged(
-    `The state engine in ${path} is missing, with records that the log does not have. ` +
+    `The storage engine in ${path} is missing, with records that the log does not have. ` +
       'Nothing was changed.',
   );
 }

@@ -113,7 +113,9 @@ export class LocalViewStore implements ViewStore {
       this.value = { version: String(version), bytes: row.subarray(HEAD_BYTES) };
     }
     if (version >= this.mark.version) return;
-    throw this.damaged(`it ends at write ${version}, but ${this.mark.version} was in use`);
+    throw this.damaged(
+      `its latest writes are lost: it has version ${version}, but had reached ${this.mark.version}`,
+    );
   }
 
   private async replace(expected: string | null, bytes: Uint8Array): Promise<string | null> {

@@ -105,12 +105,12 @@ test('a stream of answers is an object a line; requests are read from lines', as
 describe('refuses', () => {
   test.each([
     ['KeyValueService/Get', '{"kye": ""}', 'there is no field kye; accepted: key, confirm'],
-    ['KeyValueService/Get', '{"key": 7}', 'key does not take this value; accepted: bytes as'],
+    ['KeyValueService/Get', '{"key": 7}', 'key has an invalid value; accepted: bytes as'],
     ['KeyValueService/Get', '{"key": "secret"', 'the request is not JSON'],
     ['KeyValueService/Get', '[]', 'the request is not an object; accepted: key, confirm'],
     ['KeyValueService/SetR', '{"writes": [{}, {"a": 1}]}', 'there is no field writes[1].a; '],
     ['KeyValueService/SetR', '{"writes": [{"condition": "X"}]}', 'writes[0].condition does not'],
-    ['KeyValueService/SetR', '{"writes": {}}', 'writes does not take this value; accepted: list'],
+    ['KeyValueService/SetR', '{"writes": {}}', 'writes has an invalid value; accepted: list'],
     ['KeyValueService/SetR', '{"client_sequence": 9007199254740993}', 'client_sequence is too'],
     ['KeyValueService/Frob', '{}', 'KeyValueService has no such method; accepted: '],
     [

@@ -31,7 +31,7 @@ function slowReads(stalePages: number): BucketReads {
 
 test('a scan waits for a new view from the first answer of another log on', async () => {
   expect((await slowReads(1).export('').next()).value).toMatchObject({ key: 'k' });
-  await expect(slowReads(3).export('').next()).rejects.toThrow('splitting or merging');
+  await expect(slowReads(3).export('').next()).rejects.toThrow('reorganizing their data');
 });
 
 test('the snapshot of a watch waits without a limit (W1)', async () => {

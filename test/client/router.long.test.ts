@@ -483,7 +483,7 @@ test('a timeout with an unknown outcome ascribes a refusal to its own attempt', 
   });
   expect(await ask(routerOf(address).router, within(write, 1000))).toMatchObject({
     code: Code.OutcomeUnknown,
-    detail: 'no result in time: one attempt has no known outcome, and another was refused: why',
+    detail: 'no result in time: one attempt may have taken effect, and another was refused: why',
   });
 });
 

@@ -100,7 +100,7 @@ test('a fault in a call is the answer to that call, and no more (R1)', async () 
   const there = await faulty.listen('127.0.0.1:0');
   const found = await problem({ id: 'new', address: there, start: START }, EMPTY);
   faulty.cut();
-  expect(found).toMatch(/the request cannot be carried out: a fault/);
+  expect(found).toMatch(/an internal error occurred .*: a fault/);
 });
 
 test('a second process waits while the first sends heartbeats, but cannot be reached (V7)', async () => {

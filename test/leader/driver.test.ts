@@ -125,7 +125,7 @@ test('a view that fills a shared store takes only commands that do not enlarge i
   const full = { code: 'VIEW_STORE_FULL' };
   expect(await create(driver, 'one')).toMatchObject(full);
   expect(await driver.users((users) => users.grant('eve', ACCESS), true)).toMatchObject(full);
-  expect(driver.status().warnings[0]).toMatch(/nearly fills its store/);
+  expect(driver.status().warnings[0]).toMatch(/nearly reached the size limit of the view store/);
   for (const name of names.slice(0, 20)) await driver.users((users) => users.remove(name));
   expect(await create(driver, 'one')).toMatchObject({ ok: true });
 });

@@ -86,9 +86,9 @@ export function addsBuckets({ saved, name }: RestoreTarget, view: View): boolean
 
 export function bucketsAdded({ saved, name }: RestoreTarget): CommandError {
   const what =
-    `namespace ${name} has ${saved.space.replicas} replicas, which would add buckets to the ` +
-    'cluster permanently; nothing was written';
-  const hint = 'add --with-replicas, or create the namespace first with other replicas';
+    `namespace ${name} has ${saved.space.replicas} replicas, and that replica count would ` +
+    'permanently add buckets (data partitions) to the cluster; nothing was written';
+  const hint = 'add --with-replicas, or create the namespace first with another number of replicas';
   return new CommandError('NAMESPACE', what, hint, Exit.Refused);
 }
 
@@ -116,8 +116,8 @@ export function versionFloorOf({ version, createdMs }: Contents, wallMs: number)
 /** Returns the error for a floor that the backup has chosen, and not the clock. */
 export function versionsAhead(floor: number): CommandError {
   const what =
-    `the backup would raise the versions of the whole cluster to ${floor}, which is ahead of ` +
-    'the clock; nothing was written';
+    'restoring this backup would raise the version numbers of all keys in the cluster to ' +
+    `${floor}, which is ahead of the clock; nothing was written`;
   const hint = 'check the clock of this machine; if you trust the backup, add --with-versions';
   return new CommandError('VERSIONS_AHEAD', what, hint, Exit.Refused);
 }

@@ -178,7 +178,7 @@ export class Restore {
       if (records === null) return `namespace ${name} has damaged records`;
       if (records > 0) return `namespace ${name} has ${plural(records, 'record')} already`;
       if (history === undefined || !isTarget(name) || this.options.existing !== undefined) continue;
-      if (!(await inside.restore(PROBE))) return `namespace ${name} has revisions already`;
+      if (!(await inside.restore(PROBE))) return `namespace ${name} has already been written to`;
     }
     return '';
   }

@@ -300,7 +300,7 @@ function translated(error: S3Failure, target: string): CommandError {
   }
   const hint =
     error.name === 'InvalidPart'
-      ? 'some servers need parts of one size: set KVS_S3_PART_SIZE'
+      ? 'some S3 servers need upload parts of equal size: set KVS_S3_PART_SIZE'
       : 'check the bucket, AWS_ENDPOINT_URL, AWS_REGION and AWS_S3_ADDRESSING_STYLE';
   return new CommandError('S3_REFUSED', `${what} (${error.name})`, hint, Exit.Refused);
 }

@@ -92,7 +92,7 @@ function problemIn(type: DescMessage, json: JsonValue, path: string): Problem | 
       const problem = message === undefined ? null : problemIn(message, item, itemPlace);
       if (problem !== null) return problem;
     }
-    return [`${place} does not take this value`, `accepted: ${acceptedBy(field)}`];
+    return [`${place} has an invalid value`, `accepted: ${acceptedBy(field)}`];
   }
   return null;
 }

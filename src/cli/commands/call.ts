@@ -70,7 +70,7 @@ async function call(
     const hasNamespace = (session.namespace ?? 'default') !== 'default';
     if (!isDescribed && hasNamespace && found.name === 'KeyValueService') {
       throw CommandError.usage(
-        '`call` sends the request as it is, so its keys would not be in the namespace',
+        '`call` sends the request unchanged, so it cannot apply the selected namespace',
         'leave out --namespace and KVS_NAMESPACE, and name it in the field `namespace`',
       );
     }

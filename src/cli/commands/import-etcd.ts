@@ -10,7 +10,8 @@ import type { Session } from '../session.js';
 
 const ETCD_PORT = 2379;
 const ENDPOINT = /^(?:(https?):\/\/)?([\w.:[\]-]+)\/?$/;
-const CLOSED = 'the namespace takes no requests until this command has been run again';
+const CLOSED =
+  'the import is incomplete, and the namespace rejects requests until you run this command again';
 
 /** Adds `import-etcd`. */
 export function addEtcdImportCommand(program: Command, session: Session): void {

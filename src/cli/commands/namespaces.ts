@@ -273,7 +273,7 @@ function saveToken(path: string, token: string): void {
     writeFiles({ path, text: `${token}\n` });
   } catch (error) {
     const { code, message, hint } = failureOf(error);
-    const kept = 'the command was carried out, but the session file does not include it';
+    const kept = 'the command was carried out, but the session file could not be updated';
     throw new CommandError(code, message, `${kept}; ${hint}`, Exit.Unknown);
   }
 }

@@ -150,7 +150,7 @@ async function withShard(
     const all = await client.admin.shards.list();
     const found = all.find((one) => one.shard === shard);
     if (found === undefined) {
-      const what = `there is no shard ${shard}: there are ${all.length}`;
+      const what = `there is no shard ${shard}; the number of shards is ${all.length}`;
       throw new CommandError('NOT_FOUND', what, '`kvs-client shards list`', Exit.NotFound);
     }
     await use(found);

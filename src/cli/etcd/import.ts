@@ -49,7 +49,9 @@ export class EtcdImport {
     const { revision } = this.source;
     // The namespaces of a log share its versions, so the revision would raise theirs, too.
     if (isAhead(revision, view.parameters.versionFloor, Date.now())) {
-      const what = `revision ${revision} would raise the versions of other namespaces too far`;
+      const what =
+        `etcd's revision ${revision} is too high to import: it would raise the version numbers ` +
+        'of keys in other namespaces too far';
       const hint = 'nothing was written; copy the keys with `etcdctl make-mirror` instead';
       throw new CommandError('VERSIONS_AHEAD', what, hint, Exit.Refused);
     }

@@ -135,7 +135,10 @@ export async function createCluster(
     const hint =
       'begin each MACHINE with a name of its own, other than ' +
       `${folders.slice(0, 4).join(', ')}`;
-    throw CommandError.usage('a MACHINE has the name of another directory', hint);
+    throw CommandError.usage(
+      'each MACHINE gets a directory with its name, but a name is repeated or reserved',
+      hint,
+    );
   }
   const created = await createMissingCas(dir);
   const { makeClient, makeNode } = await import('./certificate.js');

@@ -29,7 +29,9 @@ export async function lockStoreOf(
     // Another client may just have created it.
     const found = await open().catch(() => null);
     if (found !== null || error.code === 'EXISTS') return found ?? open();
-    const why = `locks are in the namespace ${LOCK_SPACE}, which does not exist for this user`;
+    const why =
+      `locks need the namespace ${LOCK_SPACE}, which does not exist, or which this user may ` +
+      'not access';
     const command = `kvs-client namespace create ${LOCK_SPACE} --kind ordered`;
     const hint = `ask an administrator to run \`${command}\`, and for a permission there`;
     throw new KvsError(error.code, why, hint, error.exitCode, false, 'not-done', error);

@@ -147,7 +147,8 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
   async getr(keys: readonly Key[], options: CallOptions & AtRevision): Promise<FoundKey[]> {
     const ranges = keys.map(rangeOfKey);
     if (keys.length > LIMITS.getrKeys) {
-      const why = `the getr has ${keys.length} keys; the limit is ${LIMITS.getrKeys}`;
+      const limit = LIMITS.getrKeys;
+      const why = `the multi-key read (getr) has ${keys.length} keys; the limit is ${limit}`;
       throw KvsError.ofCode(Code.TooLarge, why);
     }
     const { at: revision } = options;
@@ -349,10 +350,12 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
   /** Carries out writes with conditions as one transaction. Throws `CONDITION_NOT_MET`. */
   private async commit(writes: readonly KeyWrite[], options: Fenced): Promise<Answered> {
     if (new Set(writes.map(({ key }) => key)).size < writes.length) {
-      throw KvsError.ofCode(Code.Invalid, 'a key appears twice in the setr');
+      throw KvsError.ofCode(Code.Invalid, 'a key appears twice in the multi-key write (setr)');
     }
     if (writes.length > LIMITS.setrWrites) {
-      const why = `the setr has ${writes.length} keys; the limit is ${LIMITS.setrWrites}`;
+      const why =
+        `the multi-key write (setr) has ${writes.length} keys; the limit is ` +
+        `${LIMITS.setrWrites}`;
       throw KvsError.ofCode(Code.TooLarge, why);
     }
     const parts = { conditions: writes.flatMap(conditionsOf), success: writes.map(stepOf) };
@@ -360,7 +363,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     if (result.ordered.succeeded) return result;
     const why =
       writes.length === 1
-        ? 'the key has another version'
+        ? 'the key does not have the expected version'
         : await this.unmetAt(result.ordered.revision, parts.conditions, options);
     throw KvsError.ofCode(Code.ConditionNotMet, why);
   }
@@ -387,7 +390,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
         Number(number),
       );
     }
-    return 'a key has another version';
+    return 'a key does not have the expected version';
   }
 
   private read(

@@ -89,9 +89,7 @@ export class HashedPages implements Pages {
       untilMs ??= clock.now() + this.timeoutMs;
       await sleep(REGROUP_MS);
     } while (clock.now() < untilMs);
-    const why =
-      'the scan did not finish in time, because the servers are splitting or merging their ' +
-      'replicated logs';
+    const why = 'the scan did not finish in time, because the servers are reorganizing their data';
     throw KvsError.ofCode(Code.Unavailable, why, 'continue with the cursor of the scan');
   }
 

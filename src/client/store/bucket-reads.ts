@@ -80,8 +80,7 @@ export class BucketReads {
       untilMs ??= clock.now() + timeoutMs;
       if (clock.now() + REGROUP_MS >= untilMs) {
         const why =
-          'the count did not finish in time, because the servers are splitting or merging their ' +
-          'replicated logs';
+          'the count did not finish in time, because the servers are reorganizing their data';
         throw KvsError.ofCode(Code.Unavailable, why, 'try again');
       }
       await sleep(REGROUP_MS);

@@ -44,7 +44,11 @@ export class SessionStore extends HashedStore {
   ): Promise<T> {
     if (isOfBucket(kind)) {
       const hint = 'use the namespace without a session for ranges of keys';
-      throw KvsError.ofCode(Code.Invalid, 'a session reads and writes only single keys', hint);
+      throw KvsError.ofCode(
+        Code.Invalid,
+        'a causal session reads and writes only single keys, not ranges',
+        hint,
+      );
     }
     return super.ask(kind, key, value, { ...parts, context: this.context }, (result) => {
       if (result.context !== null) this.take(result.context);

@@ -121,7 +121,7 @@ export class CausalOperations {
           operation,
           bucket,
           Unavailable,
-          'this server waits for a newer cluster view',
+          'this server waits for the latest cluster configuration',
         );
     } else if (isForCausal(operation, host.view)) this.submit(request, operation, bucket, row);
     else return false;
@@ -141,7 +141,7 @@ export class CausalOperations {
       !members.has(one) && one !== ABSORBED && !isForgotten(host.view, one);
     if (Array.from(context.seen.keys()).some(isUnknown)) {
       const why =
-        "the session token names a server that is not in this server's view of the cluster";
+        'the session token refers to a server that is unknown in this cluster; begin a new session';
       if (context.epoch <= epoch) host.requests.refuse(request, bucket, Code.Invalid, why);
       else host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
@@ -155,7 +155,8 @@ export class CausalOperations {
     }
     if (this.buckets.confirmation.isAwaited(bucket)) {
       this.isWaiting = true;
-      const why = 'this server has just started, and compares its writes with the other replicas';
+      const why =
+        'this server has just started, and is still synchronizing with the other replicas';
       host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
     }

@@ -102,8 +102,8 @@ export class CausalWrites {
     const context = this.ports.verified(operation.context ?? NO_CONTEXT);
     if (context === null) {
       const why =
-        `server ${this.host.self} cannot verify what the session claims to have seen, and wrote ` +
-        'nothing; try again when it reaches the other servers, or begin a new session';
+        `server ${this.host.self} cannot verify the session token, and wrote nothing; try ` +
+        'again when it reaches the other servers, or begin a new session';
       this.host.requests.refuse(request, bucket.id, Code.Unavailable, why);
       return;
     }

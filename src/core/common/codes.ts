@@ -109,7 +109,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     5,
     false,
     true,
-    'unless an earlier attempt may have taken effect, send the request as a new write',
+    'check whether an earlier attempt took effect; if not, send the request as a new write',
   ),
   [Code.Unavailable]: row(
     'UNAVAILABLE',
@@ -225,7 +225,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     2,
     false,
     true,
-    'write each key once in the steps that run together',
+    'write each key at most once in each branch of the transaction',
   ),
   [Code.TooManySteps]: row(
     'TOO_MANY_STEPS',

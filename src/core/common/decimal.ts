@@ -39,5 +39,8 @@ export function sumOf(
     return { code: Code.CannotAdd, detail: `${why}; accepted: ${DECIMAL_RANGE}` };
   }
   if (sum >= 0 || !ifNotNegative) return sum;
-  return { code: Code.ConditionNotMet, detail: `the sum would be ${sum}; nothing was added` };
+  return {
+    code: Code.ConditionNotMet,
+    detail: `the counter must not become negative, but the sum would be ${sum}; nothing was added`,
+  };
 }

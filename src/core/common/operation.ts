@@ -304,7 +304,8 @@ export const NO_RECORDS: readonly AnsweredRecord[] = [];
 /** Why a write under a lock is refused. */
 export const LOCK_LOST = 'the lock was lost, so nothing was written';
 /** Why an operation is refused that names earlier writes in `after`. */
-export const OUT_OF_ORDER = 'an earlier write of the client to the key has not taken effect';
+export const OUT_OF_ORDER =
+  'this call must follow an earlier write of this client to the key, which has not taken effect';
 const NO_WRITES: readonly ConditionalWrite[] = [];
 
 /** The server that answers an operation. */

@@ -120,7 +120,7 @@ export class ChangeHistory {
     if (server === undefined) {
       const awaited = silent.find((one) => isUp(host.view, one)) ?? this.awaitedServer();
       if (awaited === undefined) {
-        const why = 'no running server still has the changes after the position of the watch';
+        const why = 'no running server still has the changes that the watch needs to resume';
         host.requests.refuse(request, NO_LOG, Code.Compacted, why);
       } else {
         const why = `server ${awaited}, which may have the changes for the watch, did not answer`;

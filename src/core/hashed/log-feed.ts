@@ -70,11 +70,12 @@ export class LogFeed {
     const place = epoch < founded ? null : placeAfter(state, bucket, after);
     if (place === null || place.after > state.commitPoint) {
       if (epoch > host.view.epoch) {
-        const why = 'the position of the watch is from a newer cluster view than this server has';
+        const why =
+          'this server cannot resume the watch until it receives the latest cluster configuration';
         host.requests.refuse(request, state.id, Code.Unavailable, why);
         return;
       }
-      const why = `bucket ${bucket} no longer has the changes after the position of the watch`;
+      const why = `bucket ${bucket} no longer has the changes that the watch needs to resume`;
       host.requests.refuse(request, state.id, Code.Compacted, why);
       return;
     }

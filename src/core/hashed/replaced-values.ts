@@ -74,7 +74,10 @@ export class ReplacedValues {
       if (record !== undefined) bytes += bare(record).length;
       if (bytes <= LIMITS.setrBytes) continue;
       const most = `at most ${LIMITS.setrBytes} bytes`;
-      return `a setr may replace ${most} in a namespace with previous values; nothing was written`;
+      return (
+        'this namespace keeps previous values, so one multi-key write (setr) may overwrite ' +
+        `${most}; nothing was written`
+      );
     }
     return '';
   }

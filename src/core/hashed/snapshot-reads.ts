@@ -137,7 +137,8 @@ export class SnapshotReads {
     for (const reading of this.readings) {
       if (this.host.now < reading.deadlineMs) continue;
       const why =
-        'a server that holds some of the keys did not answer, or the keys changed too often';
+        'a server that holds some of the keys did not answer, or the keys changed too often ' +
+        'to be read at one instant';
       this.remove(reading);
       this.host.requests.refuse(reading.request, NO_LOG, Code.Unavailable, why);
     }
@@ -200,7 +201,9 @@ export class SnapshotReads {
 }
 
 /** Why records of this size cannot be answered together. */
-export const TOO_MUCH = 'the values have more than 3 MiB together, the limit of a getr';
+export const TOO_MUCH =
+  'the values have more than 3 MiB together, the limit of a multi-key read (getr); read fewer ' +
+  'keys at once';
 
 /** The part has no bucket epoch, because that of the client belongs to one bucket only. */
 function partOf(

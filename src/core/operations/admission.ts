@@ -33,7 +33,7 @@ import { WritePauses } from './write-pauses.js';
  * whole value again, so the limits on requests do not bound these.
  */
 const KEPT_VALUE_BYTES = 8 * 1024 * 1024;
-const ENDS = wait('the bucket is moving to another replicated log');
+const ENDS = wait('the servers are reorganizing the data that the request needs');
 const { Arrival, Turn, Confirm, Open, Write, Ending, Lock, Pause, Resolved, Lease } = Gate;
 
 /** The parts of `Serving` that the gates use. */
@@ -223,7 +223,9 @@ export class Admission implements Gates {
     if (this.primary.confirmedMs > this.host.parking.sinceMs(request)) return PROCEED;
     this.isConfirming = true;
     this.host.peers.hastenBeacons();
-    return wait("a secondary does not acknowledge the primary's lease renewals");
+    return wait(
+      'the primary cannot confirm that it is still the primary: another replica does not answer',
+    );
   }
 
   /** An ordered namespace is unavailable while a backup is restored into it. */
@@ -336,7 +338,7 @@ export class Admission implements Gates {
    * keys.
    */
   private pause(operation: Operation, key = operation.key): Verdict {
-    const why = 'writes to the key are paused by a read of several keys, or by back-pressure';
+    const why = 'writes to the key are paused briefly, for a multi-key read or because of overload';
     if (operation.writes === null) return this.isPaused(key) ? wait(why, key) : PROCEED;
     for (const one of changesOf(operation)) if (this.isPaused(one.key)) return wait(why, one.key);
     return PROCEED;

@@ -22,10 +22,10 @@ import { Gate } from '../common/operation-kinds.js';
 /** After a pause, a log commits for this multiple of its length before it pauses again. */
 const REST = 3;
 const MOVED_ON =
-  'a replicated log has committed writes while the snapshot was taken, because the servers ' +
-  'needed too long to agree on the time of the snapshot';
+  'the snapshot is not consistent: the servers took too long to agree on its time, and ' +
+  'writes were committed meanwhile';
 const RESTING =
-  'a replicated log has just paused its commits for another snapshot, and cannot pause again yet';
+  'a server has just paused writes for another snapshot, and cannot pause them again yet';
 
 interface Pause {
   readonly id: string;
@@ -132,7 +132,7 @@ export class LogSnapshots {
         request,
         log,
         Code.Unavailable,
-        'this server waits for a newer cluster view',
+        'this server waits for the latest cluster configuration',
       );
       return;
     }

@@ -223,7 +223,8 @@ export class Evaluation {
   private put(step: StepOf<'put'>, before: KeyVersion | undefined): StepResult | null {
     const { key, ttlMs = 0, keepsValue = false, keepsLease = false } = step;
     if (before === undefined && (keepsValue || keepsLease)) {
-      const why = 'a put cannot keep the value or the lease of a key that does not exist';
+      const why =
+        "the put should keep the key's current value or lease, but the key does not exist";
       return this.refuse(Code.KeyNotFound, why);
     }
     const value = keepsValue ? this.base.whole(before!).value! : step.value;

@@ -232,7 +232,7 @@ export class OrderedSpaces implements SpaceWriter {
           request,
           this.log.id,
           Code.Invalid,
-          'a watch of hashed keys does not work in an ordered namespace',
+          'this kind of watch request (FOLLOW) is not supported in an ordered namespace',
         );
         break;
     }

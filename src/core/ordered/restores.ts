@@ -43,8 +43,9 @@ const OTHER_BACKUP =
   'the namespace';
 
 const AHEAD =
-  "the revision is ahead of the server's clock, and would raise the versions of other " +
-  'namespaces; nothing was written; check the clocks of the server and of this machine';
+  "the revision to restore is ahead of the server's clock, and would raise the version " +
+  'numbers in other namespaces; nothing was written; check the clocks of the server and of ' +
+  'this machine';
 
 /** The rest of a part must wait for the end of a sweep. */
 const SWEEPING = Symbol('sweeping');

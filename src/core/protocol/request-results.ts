@@ -41,13 +41,14 @@ export const REUSED =
 
 /** Detail of the refusal of a write that was numbered before an accepted loss. */
 export const BEFORE_LOSS =
-  'a data loss was accepted after this write was first sent, and its result may be lost';
+  'an operator accepted a data loss (--accept-data-loss) after this write was first sent, so ' +
+  'its result may be lost';
 
 /** Detail of the refusal of a write that does not state when it was numbered. */
 export const SOON_AFTER_LOSS =
-  `a data loss was accepted less than ${DEDUP_AGE_MS / 60_000} minutes ago, so a new write ` +
-  'cannot be distinguished from a retry whose result is lost; send new writes without an ' +
-  'idempotency key';
+  `an operator accepted a data loss less than ${DEDUP_AGE_MS / 60_000} minutes ago, so a new ` +
+  'write cannot be distinguished from a retry whose result is lost; send new writes without ' +
+  'an idempotency key';
 
 /**
  * Stands for the clients whose results an accepted loss has destroyed. The first entry after the

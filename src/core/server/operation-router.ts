@@ -54,7 +54,9 @@ export class OperationRouter {
     const bucket = isOfBucket(kind) ? operation.bucket : bucketOf(operation.key, host.view);
     const row = host.view.rows[bucket];
     if (row === undefined) {
-      const why = "the bucket of the request is not in this server's cluster view yet";
+      const why =
+        'this server has not yet received the cluster configuration that says where the ' +
+        'requested data is';
       host.parking.add(request, operation, NO_LOG, Code.Unavailable, why);
       return;
     }
@@ -74,7 +76,7 @@ export class OperationRouter {
     if (kind === OperationKind.GetR && multiReads.start(request, operation)) return;
     const { log } = row;
     if (operation.bucketEpoch > row.epoch && this.mayComeSoon()) {
-      const why = 'this server waits for a newer cluster view';
+      const why = 'this server waits for the latest cluster configuration';
       host.parking.add(request, operation, log, Code.Unavailable, why);
       return;
     }

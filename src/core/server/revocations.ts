@@ -83,7 +83,11 @@ export class Revocations {
     const { identity } = operation;
     if (!hasLostToken(before, view.users, identity)) return null;
     // A request does not name its token. A client with a valid one retries.
-    return refused(Code.Unavailable, `a token of ${identity} was revoked meanwhile`, from);
+    return refused(
+      Code.Unavailable,
+      `a token of ${identity} was revoked while the request ran`,
+      from,
+    );
   }
 }
 

@@ -447,7 +447,7 @@ export class Participant {
       );
     if (verdict !== 'new') return conflict(REUSED);
     if (primary.isEnding && !isOurs)
-      return conflict('keys of the transaction are moving to another replicated log');
+      return conflict('the servers are reorganizing the data that the transaction writes');
     if (log !== primary.state.id) return REGROUPED;
     if (!primary.writable) return TOO_FEW;
     const detail = primary.noSpaceFor(writes);

@@ -58,7 +58,8 @@ export interface ServedLog extends LogOperations {
 /** Why a transaction is aborted whose writes were grouped by other logs than those that run. */
 export const REGROUPED = {
   code: Code.Conflict,
-  detail: 'keys of the transaction have moved to another replicated log',
+  detail:
+    'keys of the transaction were moved while it ran, because the servers reorganized their data',
 };
 export const TOO_FEW = {
   code: Code.NotEnoughReplicas,

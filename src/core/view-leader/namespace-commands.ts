@@ -57,7 +57,7 @@ export class NamespaceCommands {
       const why =
         mode === Mode.Strong
           ? 'an ordered namespace takes no time to live, because its keys expire with leases'
-          : 'an ordered namespace needs the mode strong';
+          : 'a namespace cannot be both ordered and causal';
       return unchanged('INVALID', why);
     }
     if (previous && (mode !== Mode.Strong || history !== null)) {
@@ -86,7 +86,9 @@ export class NamespaceCommands {
     const unused = Math.max(first - 1, ...numbers) + 1;
     const number = history === null ? unused : this.withOwnBucket(unused);
     if (number > last) {
-      const what = `a cluster can ever create ${last - first + 1} namespaces of this kind`;
+      const what =
+        `the cluster has reached its limit of ${last - first + 1} namespaces of this kind, ` +
+        'which counts deleted ones';
       return unchanged('TOO_MANY', `${what}; clear an existing one and use it again`);
     }
     const pool = this.poolFor(replicas);
@@ -136,7 +138,7 @@ export class NamespaceCommands {
     if (present.number === 0) {
       return unchanged(
         'INVALID',
-        'the namespace default cannot be deleted; clear its keys instead',
+        'the default namespace cannot be deleted; clear its keys instead',
       );
     }
     const namespace = { ...present, deleted: true };
@@ -176,7 +178,7 @@ export class NamespaceCommands {
     if (replicas > 0 && policy === 'shards') {
       return unchanged(
         'NOT_WITH_SHARDS',
-        'with the policy shards every server of a shard holds its data, so a namespace cannot ' +
+        'with --policy shards, each server of a shard is a replica, so a namespace cannot ' +
           'set a number of replicas',
       );
     }

@@ -70,8 +70,8 @@ export function refusalOf(
     return cannot(
       WRONG_CERTIFICATE,
       `server ${known!.ordinal} registered with the certificate ${bound} before, not with ` +
-        `${certificate}; start it with a certificate of its first name, or with another data ` +
-        'directory as a new server',
+        `${certificate}; start it with a certificate for the original name, or with another ` +
+        'data directory as a new server',
     );
   }
   if (request.clusterId !== '' && request.clusterId !== clusterId) {
@@ -85,8 +85,8 @@ export function refusalOf(
   if (request.epoch > epoch) {
     return cannot(
       'LEADER_IS_BEHIND',
-      `this server knows epoch ${request.epoch}, the view leader only ${epoch}: its data ` +
-        'directory is an old copy; start it with the newest one',
+      `this server knows epoch ${request.epoch}, the view leader only ${epoch}: the view ` +
+        "leader's data directory is an old copy; start the view leader with the newest one",
     );
   }
   if (known === undefined && candidates(Array.from(members.values())).length >= LIMITS.servers) {

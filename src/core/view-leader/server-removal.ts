@@ -140,12 +140,15 @@ export function drainObstacle(view: View, member: Member, report: Heartbeat | un
     return isWhole ? '' : `${who} is down, and copies on other servers are incomplete`;
   }
   // Under an older view it may still accept writes, or not know all holders.
-  if (report?.epoch !== view.epoch) return `${who} has not reported under the present view`;
+  if (report?.epoch !== view.epoch)
+    return `${who} has not yet confirmed the latest cluster configuration`;
   if (report.handsOverTo.length > 0) {
     return `${who} hands its causal writes over to server ${report.handsOverTo.join(', ')}`;
   }
   const isKept = report.copies.length + report.unreleased.length > 0;
-  return isKept ? `${who} keeps its copies until their successors are complete and intact` : '';
+  return isKept
+    ? `${who} keeps its copies until the new copies on other servers are complete and intact`
+    : '';
 }
 
 /** True if sessions may wait for writes that only this server has. */
@@ -189,9 +192,9 @@ export class ServerRemoval {
     if (stranded > 0 && !acceptLoss) {
       return cannot(
         'DATA_LOSS',
-        `${stranded} buckets would be left to one server that is down, and has no other to ` +
-          'compare its log with when it starts; nothing was changed; start the missing servers ' +
-          `first; or, if server ${ordinal} is gone for good, use --accept-data-loss`,
+        `${stranded} buckets would keep only one copy, on a server that is down and could ` +
+          'not verify that copy when it restarts; nothing was changed; start the missing ' +
+          `servers first; or, if server ${ordinal} is gone for good, use --accept-data-loss`,
       );
     }
     const only = held.filter((row) => this.isOnlyReliable(ordinal, row));
@@ -210,7 +213,7 @@ export class ServerRemoval {
       return cannot(
         'DATA_LOSS',
         `server ${ordinal} has the only in-sync copy of ${bucketsIn(only)} buckets of ` +
-          `${draft.buckets}, or the only one to compare others with; nothing was changed; ` +
+          `${draft.buckets}, or the only copy that can verify the others; nothing was changed; ` +
           (advice && `${advice}; otherwise `) +
           'start it again; or, if it is gone for good, use --accept-data-loss: ' +
           lossesOf(removed, draft),

@@ -68,9 +68,9 @@ export class ShardCommands {
     const left = this.sizes()[member.shard - 1] ?? Infinity;
     const least = serversForWrites(this.draft);
     if (left <= least) {
-      const kept = `${left - 1} of at least ${least} servers`;
+      const kept = `${left - 1} of the ${least} servers that it needs`;
       const why = `shard ${member.shard} would keep ${kept}`;
-      return cannot('TOO_FEW_SERVERS', `server ${member.ordinal} cannot leave: ${why}`);
+      return cannot('TOO_FEW_SERVERS', `server ${member.ordinal} cannot leave its shard: ${why}`);
     }
     const what = `server ${member.ordinal} joins shard ${shard}`;
     return this.change([{ ...member, shard, pinned: true }], null, what);
@@ -173,7 +173,10 @@ export class ShardCommands {
       return cannot('NO_SHARDS', `the placement policy is ${policy}, which has no shards`);
     }
     if (Number.isInteger(shard) && shard >= 1 && shard <= shardCount) return null;
-    return cannot('UNKNOWN_SHARD', `there is no shard ${shard}: there are ${shardCount}`);
+    return cannot(
+      'UNKNOWN_SHARD',
+      `there is no shard ${shard}; the number of shards is ${shardCount}`,
+    );
   }
 
   /** Exchanges servers between shards to spread copies, except those that an operator placed. */
@@ -278,7 +281,7 @@ function splitOf(
   const split = seededSplit(ordered, shardCount);
   return (
     split ??
-    `the seeded assignment cannot give each of ${shardCount} shards enough servers; ` +
-      'spread them evenly'
+    `--shard-spread seeded cannot give each of ${shardCount} shards enough servers; use ` +
+      'fewer shards, or add servers'
   );
 }

@@ -108,7 +108,7 @@ export class UserCommands {
     if (user.tokens.some((one) => one.hash === hash)) return DONE;
     const token = { hash, expiresMs };
     if (isExpired(token, wallMs)) {
-      return unchanged('INVALID', 'the token would have expired already');
+      return unchanged('INVALID', 'the expiry time of the new token is in the past');
     }
     const valid = user.tokens.filter((one) => !isExpired(one, wallMs));
     if (valid.length >= LIMITS.tokens) {
@@ -260,5 +260,5 @@ function badName(name: string): OperatorRefusal {
 }
 
 function alwaysAdmin(): OperatorRefusal {
-  return unchanged('ALWAYS_ADMIN', `${ROOT} is always an administrator`);
+  return unchanged('ALWAYS_ADMIN', `${ROOT} is always an administrator; this cannot be changed`);
 }

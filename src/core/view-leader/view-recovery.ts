@@ -51,7 +51,8 @@ export class ViewRecovery {
     if (known !== '' && clusterId !== known) {
       return `this server belongs to cluster ${clusterId}, but the other servers to ${known}`;
     }
-    if (view === null || view.rows.length === 0) return 'this server has no view of its cluster';
+    if (view === null || view.rows.length === 0)
+      return 'this server has no stored cluster view, so it cannot help the view leader to recover';
     const problem = protocolProblem('its view', protocolOf(view), BUILD);
     if (problem !== null) return problem.text;
     this.heard.add(id);

@@ -49,14 +49,13 @@ export function objection(
   }
   if (context !== null && !isForOrdered(operation) && keysOf(operation).some(isOrdered)) {
     return invalid(
-      'an ordered namespace accepts this kind of operation only as a step of a transaction',
+      'an ordered namespace does not accept this operation on its own; send it as a step of ' +
+        'a transaction',
     );
   }
-  if (hasForeignPart(operation)) {
-    return invalid(
-      `the operation sets a field that its kind (${kind}) does not take; check after, writes, ` +
-        'reads, snapshot, ordered, end and queued',
-    );
+  const field = foreignField(operation);
+  if (field !== null) {
+    return invalid(`this request (kind ${kind}) cannot have the field \`${field}\`; remove it`);
   }
   switch (operation.kind) {
     case OperationKind.OrderedRead:
@@ -66,7 +65,8 @@ export function objection(
     case OperationKind.Set:
       if (operation.condition > ConditionKind.IfVersion && !isIfMissing(operation)) {
         return invalid(
-          `a set or a delete does not take the condition number ${operation.condition}`,
+          `the field \`condition\` is ${operation.condition}, which is not valid for a set ` +
+            'or a delete; see `ConditionKind` in kv.proto',
         );
       }
       return (
@@ -89,27 +89,35 @@ export function objection(
     case OperationKind.Snapshot:
     case OperationKind.Follow:
       if (kind === OperationKind.Clear && operation.client === '') {
-        return invalid('a clear operation needs a client id and a request number');
+        return invalid(
+          'a clear operation needs a client id and a request number; set `client` and ' +
+            '`client_sequence`',
+        );
       }
       if (kind === OperationKind.Clear && operation.condition !== ConditionKind.None) {
         return invalid('a clear operation cannot have a condition');
       }
       if (kind === OperationKind.Follow && !isFollow(operation)) {
         return invalid(
-          'a watch of hashed keys needs a range, and in the field `key` the prefix of a ' +
-            'hashed namespace',
+          'the watch request is malformed: `ordered` must hold a `follow` request, and `key` ' +
+            'must be empty or the prefix of a namespace that is not ordered',
         );
       }
       // A newer view may have this bucket.
       if (rows.length > 0 && operation.bucket >= rows.length && (context?.epoch ?? 0) <= epoch) {
-        return invalid(`bucket ${operation.bucket} does not exist: there are ${rows.length}`);
+        return invalid(
+          `bucket ${operation.bucket} does not exist: the cluster has ${rows.length} buckets`,
+        );
       }
       if (kind === OperationKind.ScanLog && operation.limit === 0) {
-        return invalid('a page of a scan needs a limit of at least 1');
+        return invalid('a scan request needs a `limit` of at least 1');
       }
       // Their rows are no keys, so permissions for prefixes do not apply to them.
       if (isOrdered(operation.prefix)) {
-        return invalid('an ordered namespace must be read with range requests');
+        return invalid(
+          'this operation does not work on an ordered namespace; send a range read ' +
+            '(ORDERED_READ) instead',
+        );
       }
       if (kind === OperationKind.Snapshot && operation.snapshot === null) {
         return invalid('the snapshot operation lacks its field `snapshot`');
@@ -125,19 +133,16 @@ function isIfMissing({ kind, condition }: Operation): boolean {
   return kind === OperationKind.Set && condition === ConditionKind.IfMissing;
 }
 
-/** True for a part that the checks of this kind do not look at, such as the writes of a read. */
-function hasForeignPart(operation: Operation): boolean {
+/** Names a field that the checks of this kind do not look at, such as the writes of a read. */
+function foreignField(operation: Operation): string | null {
   const { kind, end, ordered, reads, writes, after, client, snapshot, isQueued } = operation;
-  if (after !== null && client === '') return true;
-  const parts =
-    (after === null ? 0 : Part.After) |
-    (writes === null ? 0 : Part.Writes) |
-    (reads === null ? 0 : Part.Reads) |
-    (snapshot === null ? 0 : Part.Snapshot) |
-    (ordered === null ? 0 : Part.Ordered) |
-    (end === '' ? 0 : Part.End) |
-    (isQueued ? Part.Queued : 0);
-  return !takes(kind, parts);
+  if (after !== null && (client === '' || !takes(kind, Part.After))) return 'after';
+  if (writes !== null && !takes(kind, Part.Writes)) return 'writes';
+  if (reads !== null && !takes(kind, Part.Reads)) return 'keys';
+  if (snapshot !== null && !takes(kind, Part.Snapshot)) return 'snapshot';
+  if (ordered !== null && !takes(kind, Part.Ordered)) return 'ordered';
+  if (end !== '' && !takes(kind, Part.End)) return 'end';
+  return isQueued && !takes(kind, Part.Queued) ? 'queued' : null;
 }
 
 /** True if the operation may name a key of an ordered namespace. */
@@ -182,12 +187,17 @@ function orderedObjection({
   if (ordered.type === 'restore') return restoreObjection(ordered);
   if (ordered.type === 'grant') return grantObjection(ordered);
   if (ordered.type === 'revoke' && client === '') {
-    return invalid('revoking a lease needs a client id and a request number');
+    return invalid(
+      'revoking a lease needs a client id and a request number; set `client` and ' +
+        '`client_sequence`',
+    );
   }
   if (ordered.type === 'read') return readObjection(ordered.range, ordered.options);
   if (ordered.type !== 'transact') return null;
   if (kind === OperationKind.OrderedWrite && client === '') {
-    return invalid('a transaction needs a client id and a request number');
+    return invalid(
+      'a transaction needs a client id and a request number; set `client` and `client_sequence`',
+    );
   }
   const tooMany = sizeObjection(nestedIn(ordered));
   if (tooMany !== null) return tooMany;
@@ -230,7 +240,7 @@ function readObjection(
   options?: ReadOptions,
 ): { code: Code; detail: string } | null {
   if (options?.after === undefined || isInRange(options.after, range)) return null;
-  return invalid('the key after which a read continues must be in its range');
+  return invalid('the pagination key `after` must be in the range that is read');
 }
 
 function stepObjection(space: string, step: KeyStep): { code: Code; detail: string } | null {
@@ -241,10 +251,10 @@ function stepObjection(space: string, step: KeyStep): { code: Code; detail: stri
     return keyObjection(space + step.key) ?? (grant ? grantObjection(grant) : null);
   }
   if (step.keepsValue === true && step.value.length > 0) {
-    return invalid('a put that keeps the value of its key must not have a value');
+    return invalid("a put cannot both keep the key's current value and set a new one");
   }
   if (step.keepsLease === true && step.lease !== 0) {
-    return invalid('a put that keeps the lease of its key must not have a lease');
+    return invalid("a put cannot both keep the key's current lease and set a new one");
   }
   return keyObjection(space + step.key) ?? valueObjection(step.value);
 }
@@ -360,7 +370,8 @@ function versionObjection(version: Version): { code: Code; detail: string } | nu
 }
 
 function ttlObjection(mayExpire: boolean, ttlMs: number): { code: Code; detail: string } | null {
-  if (!mayExpire) return invalid('only a write of a value can have a time to live');
+  if (!mayExpire)
+    return invalid('only a write of a value can have a time to live; remove it from this request');
   return ttlMs > 0 && ttlMs <= LIMITS.ttlMs
     ? null
     : invalid('the time to live must be from 1 ms to 10 years');
@@ -368,18 +379,21 @@ function ttlObjection(mayExpire: boolean, ttlMs: number): { code: Code; detail: 
 
 function addObjection({ value, condition }: Operation): { code: Code; detail: string } | null {
   if (condition !== ConditionKind.None && condition !== ConditionKind.IfNotNegative) {
-    return invalid('an add cannot have a condition on the version');
+    return invalid('an increment (add) cannot have a condition on the version');
   }
   if (fromDecimal(value) !== null) return null;
-  return invalid(`an add operation needs a whole number from ${DECIMAL_RANGE}`);
+  return invalid(`an increment (add) needs a whole number from ${DECIMAL_RANGE}`);
 }
 
 function keysObjection(keys: readonly string[]): { code: Code; detail: string } | null {
-  if (keys.length === 0) return invalid('a getr needs at least one key');
+  if (keys.length === 0) return invalid('a multi-key read (getr) needs at least one key');
   if (keys.length > LIMITS.getrKeys) {
-    return tooLarge(`the getr has ${keys.length} keys; the limit is ${LIMITS.getrKeys}`);
+    return tooLarge(
+      `the multi-key read (getr) has ${keys.length} keys; the limit is ${LIMITS.getrKeys}`,
+    );
   }
-  if (new Set(keys).size < keys.length) return invalid('a key appears twice in the getr');
+  if (new Set(keys).size < keys.length)
+    return invalid('a key appears twice in the multi-key read (getr)');
   for (const key of keys) {
     const problem = keyObjection(key);
     if (problem !== null) return problem;
@@ -393,29 +407,42 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
     return invalid('a lock must be a key of an ordered namespace');
   }
   const writes = changesOf(operation);
-  if (writes.length === 0) return invalid('a setr needs at least one key');
+  if (writes.length === 0) return invalid('a multi-key write (setr) needs at least one key');
   if (writes.length > LIMITS.setrWrites) {
-    return tooLarge(`the setr has ${writes.length} keys; the limit is ${LIMITS.setrWrites}`);
+    return tooLarge(
+      `the multi-key write (setr) has ${writes.length} keys; the limit is ${LIMITS.setrWrites}`,
+    );
   }
-  if (operation.client === '') return invalid('a setr needs a client id and a request number');
+  if (operation.client === '')
+    return invalid(
+      'a multi-key write (setr) needs a client id and a request number; set `client` and ' +
+        '`client_sequence`',
+    );
   const keys = new Set<string>();
   for (const { key, value, condition, ifVersion, ttlMs = 0 } of writes) {
-    if (condition === ConditionKind.IfHeld) return invalid('a setr can depend on at most one lock');
+    if (condition === ConditionKind.IfHeld)
+      return invalid('a multi-key write (setr) can depend on at most one lock');
     if (condition === ConditionKind.IfMissing)
-      return invalid('a setr cannot have the condition IF_MISSING, which is only for a set');
+      return invalid(
+        'a multi-key write (setr) does not support the condition IF_MISSING; use IF_ABSENT, or ' +
+          'write the key with `set`',
+      );
     if (condition === ConditionKind.IfNotNegative)
-      return invalid('a setr cannot have the condition IF_NOT_NEGATIVE, which is only for an add');
+      return invalid(
+        'a multi-key write (setr) does not support the condition IF_NOT_NEGATIVE; change the ' +
+          'counter with `add` instead',
+      );
     const isExpire = writes.length === 1 && value !== null && ttlMs !== KEPT_TTL;
     if (condition === ConditionKind.KeepsValue && !isExpire) {
       return invalid(
-        'a write that changes only the time to live must be the only write of its setr, and ' +
-          'not a delete',
+        "a change of only a key's time to live cannot be combined with other writes or a " +
+          'delete; send it as a separate request',
       );
     }
     if (isOrdered(key)) {
       return invalid(
-        'a setr writes only hashed keys; write to an ordered namespace with a transaction, ' +
-          'under a lock of that namespace if it needs one',
+        'this multi-key write (setr) has a key of an ordered namespace; write such keys with ' +
+          'a transaction, and use only locks of the same namespace',
       );
     }
     if (ttlMs !== 0 && ttlMs !== KEPT_TTL) {
@@ -424,12 +451,14 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
     }
     const problem = keyObjection(key) ?? valueObjection(value) ?? versionObjection(ifVersion);
     if (problem !== null) return problem;
-    if (keys.has(key)) return invalid('a key appears twice in the setr');
+    if (keys.has(key)) return invalid('a key appears twice in the multi-key write (setr)');
     keys.add(key);
   }
   const bytes = sizeOf(writes);
   if (bytes > LIMITS.setrBytes) {
-    return tooLarge(`the setr has ${bytes} bytes; the limit is ${LIMITS.setrBytes} (3 MiB)`);
+    return tooLarge(
+      `the multi-key write (setr) has ${bytes} bytes; the limit is ${LIMITS.setrBytes} (3 MiB)`,
+    );
   }
   return null;
 }

@@ -52,7 +52,7 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
     if (action === AlarmAction.ACTIVATE) {
       throw ownError(
         'UNIMPLEMENTED',
-        'kvs derives alarms from the free space',
+        'kvs raises and clears alarms itself, based on the free space',
         'a client cannot activate an alarm',
       );
     }
@@ -71,15 +71,19 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
     if (server.memberId(served.row.replicas[0]!) === targetID) {
       return { header: call.header(served.revision) };
     }
-    const hint = 'a server that is stopped or drained hands its logs over by itself';
-    throw ownError('UNIMPLEMENTED', 'the placement policy chooses the primaries', hint);
+    const hint = 'a server that is stopped or drained hands over its leadership by itself';
+    throw ownError(
+      'UNIMPLEMENTED',
+      'MoveLeader is not supported, because kvs chooses the leader itself',
+      hint,
+    );
   },
 
   snapshot: async (call, _, send) => (await import('./snapshot.js')).sendSnapshot(call, send),
 
   downgrade: ownError(
     'UNIMPLEMENTED',
-    'the version of the API is fixed',
+    "kvs cannot downgrade its version of etcd's API",
     'install another version of kvs instead',
   ),
 };

@@ -96,7 +96,7 @@ export class GatewayCall implements StoreConnection {
   storeOf(space: Namespace): Store {
     this.isCausal = space.mode === Mode.Causal;
     if (this.isCausal && this.key !== undefined) {
-      const why = `namespace ${space.name} is causal, so a repeated write would take effect again`;
+      const why = `namespace ${space.name} is causal, so it does not support idempotency keys`;
       throw KvsError.ofCode(Code.Invalid, why, 'leave out client and client_sequence');
     }
     return space.history === undefined

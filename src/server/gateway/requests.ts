@@ -53,7 +53,9 @@ export function conditionsOf(request: { condition: number; ifVersion: number }):
   const { condition, ifVersion } = request;
   if (condition === ConditionKind.IfVersion) return { ifVersion };
   if (condition > ConditionKind.IfVersion)
-    throw invalid(`only the gRPC method Exchange accepts the condition number ${condition}`);
+    throw invalid(
+      `the field \`condition\` is ${condition}, which only the gRPC method Exchange accepts`,
+    );
   if (ifVersion > 0) throw invalid('if_version requires the condition CONDITION_KIND_IF_VERSION');
   return { ifAbsent: condition === ConditionKind.IfAbsent };
 }

@@ -72,7 +72,7 @@ const METHODS: {
     store.add(toBinary(key), amount, ttlIfNewMs, { ifNotNegative }),
 
   setR: async (store, { writes }) => {
-    if (writes.length === 0) throw invalid('a setr needs at least one key');
+    if (writes.length === 0) throw invalid('a multi-key write (setr) needs at least one key');
     return store.setr(writes.map(keyWriteOf), NO_OPTIONS);
   },
 
@@ -100,7 +100,7 @@ const METHODS: {
       await store.clear(keys, NO_OPTIONS, (count) => (deleted += count));
     } catch (error) {
       if (deleted === 0 || !(error instanceof KvsError)) throw error;
-      const why = `${error.message}; ${deleted} keys were deleted before`;
+      const why = `${error.message}; ${deleted} keys were deleted before this error`;
       throw KvsError.ofCode(Code.OutcomeUnknown, why, 'call again to delete the remaining keys');
     }
     return { deleted };

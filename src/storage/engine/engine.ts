@@ -875,8 +875,8 @@ export class Engine implements StateStore {
   private fail(cause: Error): StorageError {
     if (this.failure !== null) return this.failure;
     const message =
-      `Writing the state engine failed: ${cause.message}. What was acknowledged is in the log. ` +
-      remedyFor(cause);
+      `Writing the storage engine failed: ${cause.message}. What was acknowledged is in the ` +
+      `log. ${remedyFor(cause)}`;
     this.failure = new StorageError('FAILED', message, { cause });
     for (const waiter of this.waiting) waiter.reject(this.failure);
     this.waiting = [];

@@ -43,7 +43,7 @@ export async function openDatabase(database: Database, directory: string): Promi
   try {
     await database.open();
     const loss = await database.findLoss();
-    if (loss !== null) throw damaged(`The state engine in ${directory} has lost ${loss}.`);
+    if (loss !== null) throw damaged(`The storage engine in ${directory} has lost ${loss}.`);
     const counts = await loadCounts(database);
     // A crash may have left the mark behind the last batch.
     await database.commitEmpty();
@@ -63,7 +63,7 @@ function explained(error: unknown, directory: string): StorageError {
     return new StorageError('IN_USE', message, { cause });
   }
   const failure =
-    `The state engine in ${directory} cannot be opened: ${cause.message}. ` +
+    `The storage engine in ${directory} cannot be opened: ${cause.message}. ` +
     'Nothing was changed.';
   if (isDamage(cause)) return damaged(failure, cause);
   return new StorageError('FAILED', `${failure} ${remedyFor(cause)}`, { cause });

@@ -113,7 +113,8 @@ export class TableScrub {
       if (systemCode(error) !== 'EIO') return;
       // It may pass, so it is not noted as damage: see `suspectTables`.
       const cause = toError(error);
-      const message = `A table cannot be read: ${cause.message}. ${remedyFor(cause)}`;
+      const message =
+        `A data file of the storage engine cannot be read: ${cause.message}. ` + remedyFor(cause);
       this.callbacks.onFatal(new StorageError('FAILED', message, { cause }));
     }
   }
@@ -122,7 +123,7 @@ export class TableScrub {
     // If this write fails too, the next start finds the table, unless a compaction has replaced it.
     await this.mark.noteDamagedTable().catch(() => undefined);
     return damaged(
-      `The state engine in ${this.directory} has lost a part of ${name}. With \`kvs-server ` +
+      `The storage engine in ${this.directory} has lost a part of ${name}. With \`kvs-server ` +
         '--if-damaged salvage`, the rest can be backed up if there is no other copy.',
     );
   }

@@ -223,12 +223,13 @@ export class UnaryCall implements StreamOwner {
       // A fault in one call must not crash the process (R1).
       if (handled instanceof Promise) {
         handled.catch((error: unknown) => {
-          if (!isOver) this.fail('the request cannot be carried out', error);
+          if (!isOver)
+            this.fail('an internal error occurred while the server handled the request', error);
         });
       }
     } catch (error) {
       if (error instanceof WireError) this.refuse(refusalOf(error));
-      else this.fail('the request cannot be carried out', error);
+      else this.fail('an internal error occurred while the server handled the request', error);
     }
   }
 

@@ -207,7 +207,7 @@ export class CertificateFiles {
     const { subject } = own;
     if (this.kind === 'node' && this.subject !== '' && subject !== this.subject) {
       const [name, former] = [subject, this.subject].map((one) => one.split('\n').at(-1));
-      const what = `${file} is for another host: its first name is ${name}, and was ${former}`;
+      const what = `${file} is for another host: its subject is ${name}, but was ${former} before`;
       throw KvsError.ofProcess('CERTIFICATES', what, renew);
     }
     this.subject = subject;

@@ -280,7 +280,7 @@ export class TlsGuard implements Guard {
     return refusalError(
       status.PERMISSION_DENIED,
       'NOT_ALLOWED',
-      `${name} may not do this: only ${who} may`,
+      `${name} may not call this method: only ${who} may`,
     );
   }
 }

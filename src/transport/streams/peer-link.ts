@@ -211,7 +211,10 @@ export function servePeer(
     }
     // A server never connects to itself. This is the view leader, which checks if we are reachable.
     if (head.from !== to && !isOf(call.sender, sink.certificateOf(head.from))) {
-      refuse(status.ABORTED, `the certificate is not that of server ${head.from}, as known here`);
+      refuse(
+        status.ABORTED,
+        `the caller's certificate is not the one that server ${head.from} registered with`,
+      );
       return false;
     }
     ({ from } = head);

@@ -125,7 +125,7 @@ describe('a write under a lock', () => {
         context: locked.context,
       });
       for (const operation of [locked, free]) {
-        const detail = expect.stringContaining('under a lock of that namespace');
+        const detail = expect.stringContaining('only locks of the same namespace');
         expect(cluster.run(1, operation)).toMatchObject({ code: Code.Invalid, detail });
       }
     }

@@ -36,7 +36,7 @@ describe('a drain (D5)', () => {
     expect(viewChange).toMatchObject({ phase: 'dropping', waitsFor });
     harness.handsOverTo.clear();
     harness.behind.add(4);
-    expect(outcome(harness)).toMatch(/has not reported/);
+    expect(outcome(harness)).toMatch(/has not yet confirmed/);
     harness.behind.clear();
     expect(outcome(harness)).toBe('drained');
   });

@@ -42,3 +42,8 @@ describe('a condition', () => {
     }
   });
 });
+
+test('a refusal names the field that the kind of the request does not take', () => {
+  const get = Operation.of({ kind: OperationKind.Get, key: 'k', end: 'z' });
+  expect(objection(get, NO_VIEW)?.detail).toContain('the field `end`');
+});

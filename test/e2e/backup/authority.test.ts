@@ -180,8 +180,10 @@ test('a file cannot get other revisions after it was checked', async () => {
 test('a file adds buckets to a cluster in use only if that is accepted', async () => {
   const file = await forged(({ header }) => set(header?.view?.namespaces[0], { replicas: 16 }));
   const [args, before] = [[file, '--namespace', 'shop', '--as', 'wide'], await outside()];
-  expect((await restore(used, ...args)).stderr).toContain('would add buckets');
-  expect((await restore(used, file, '--existing', 'keep')).stderr).toContain('would add buckets');
+  expect((await restore(used, ...args)).stderr).toContain('permanently add buckets');
+  expect((await restore(used, file, '--existing', 'keep')).stderr).toContain(
+    'permanently add buckets',
+  );
   await used.admin.namespaces.create('wide', { kind: 'ordered' });
   expect((await restore(used, ...args)).code).toBe(0);
   expect(await outside()).toEqual(before);
@@ -199,7 +201,7 @@ test('a file cannot raise the versions to a few seconds ahead of the clock', asy
   const { stderr } = await restore(used, file, '-n', 'shop', '--as', 'early').finally(() =>
     clock.mockRestore(),
   );
-  expect(stderr).toContain('the backup would raise the versions');
+  expect(stderr).toContain('backup would raise the version numbers');
 });
 
 test('the clock of the restoring machine alone cannot raise the versions', async () => {

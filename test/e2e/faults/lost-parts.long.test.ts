@@ -58,7 +58,7 @@ test('a server does not start without the records that came with a snapshot', as
   await newest.kill();
   rmSync(partOf(newest, 'engine'), { recursive: true });
   for (let time = 0; time < 2; time += 1) {
-    await isRefused(newest, /state engine .* is missing.*--if-damaged replace/);
+    await isRefused(newest, /storage engine .* is missing.*--if-damaged replace/);
   }
 });
 

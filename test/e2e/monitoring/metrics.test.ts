@@ -111,7 +111,8 @@ test('slow operations name their slowest step, and the log has no key', async ()
   expect(await stepsOf(primary)).toEqual(
     expect.arrayContaining([
       `set secret-key: waiting for replica ${stopped.listen}`,
-      "get k: waiting, because a secondary does not acknowledge the primary's lease renewals",
+      'get k: waiting, because the primary cannot confirm that it is still the primary: ' +
+        'another replica does not answer',
     ]),
   );
   await waitFor('the line', 60_000, () => /slow operation: set took/.test(secondary.logTail()));

@@ -44,5 +44,9 @@ export function tooLarge(what: string, hint: string): KvsError {
 
 export function notMet(what: string): KvsError {
   const why = `${what}; no job was added, and nothing was written`;
-  return KvsError.ofCode(Code.ConditionNotMet, why, 'read the keys again, and decide again');
+  return KvsError.ofCode(
+    Code.ConditionNotMet,
+    why,
+    'read the keys again, and retry with their current versions',
+  );
 }

@@ -218,7 +218,7 @@ export class LeaseQueries {
       request,
       operation,
       space,
-      'the primary is reading the keys of expired leases',
+      'the request waits while the primary cleans up expired leases',
     );
     return true;
   }
