@@ -157,7 +157,7 @@ export class CausalServer {
       proofs: this.proofs,
       serves: (id, row) => this.serves(id, row),
       intake: this.intake,
-      hasRest: (bucket, server, epoch) => this.hasRest(bucket, server, epoch),
+      hasRest: (bucket) => this.hasRest(bucket),
       change: (bucket, change, fresh) => this.change(bucket, change, fresh),
       onWritten: (id, number) => {
         const bucket = this.buckets.get(id);
@@ -550,16 +550,9 @@ export class CausalServer {
     }
   }
 
-  /** True when all surviving writes of a server that was given up at `epoch` are here. */
-  hasRest(bucket: CausalBucket, server: Ordinal, epoch: Epoch): boolean {
-    const { gossip } = this;
-    if (absorbedIn(bucket.known) >= epoch) return true;
-    const others = gossip.knownByOthers(bucket.id);
-    // A holder that has absorbed the server may have dropped its entry.
-    const hasMore =
-      absorbedIn(others) >= epoch || lastOf(others, server) > lastOf(bucket.known, server);
-    const isAll = bucket.former.size === 0 && !hasMore;
-    if (isAll && gossip.allReportedSince(bucket.id, epoch)) return true;
+  /** True when all surviving writes of the servers that were given up are here. */
+  hasRest(bucket: CausalBucket): boolean {
+    if (bucket.former.size === 0 && this.gossip.mayAbsorb(bucket, this.givenUp)) return true;
     this.antiEntropy.suspect(bucket.id);
     return false;
   }
@@ -685,7 +678,7 @@ export class CausalServer {
   private onAck(
     from: Ordinal,
     id: BucketId,
-    { known, former, epoch, bucketEpoch, asks }: CausalAck,
+    { known, former, epoch, asks }: CausalAck,
     row: LogRow,
   ): void {
     const bucket = this.buckets.get(id);
@@ -711,9 +704,8 @@ export class CausalServer {
     if (asks) this.antiEntropy.answer(bucket ?? this.bucket(id), from);
     if (bucket === undefined) return;
     if (!hasAll(this.host.view, bucket.known, known)) this.antiEntropy.suspect(id);
-    if (this.givenUp > 0) this.reads.retry(id);
-    if (bucketEpoch !== row.epoch) return;
-    // A server that skipped views may not have seen which servers left.
+    // A server that is new or has skipped views may not have seen which servers left. The vector of
+    // the sender counts whatever its row is, so its former holders must count, too.
     const isNew = (server: Ordinal): boolean => mayBeFormer(server, row, this.host);
     // After a release, only a skipped view can hide that the server has returned and left again.
     const hiddenUpTo = Math.min(epoch, this.skippedTo);
@@ -722,6 +714,7 @@ export class CausalServer {
         isNew(server) && !bucket.former.has(server) && !bucket.isReleased(server, hiddenUpTo),
     );
     if (fresh.length > 0) this.change(bucket, { former: [...bucket.former, ...fresh] });
+    if (this.givenUp > 0) this.reads.retry(id);
   }
 
   private onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void {

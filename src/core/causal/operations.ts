@@ -10,7 +10,7 @@ import { CausalReads, type CausalAnswer } from './reads.js';
 import { isForCausal, namesObjection, objectionTo } from './rules.js';
 import { CausalWrites } from './writes.js';
 import type { HostWith } from '../protocol/server-context.js';
-import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
+import type { BucketId, Ordinal } from '../common/ids.js';
 import { isWrite, NO_RECORDS, type Operation, Result } from '../common/operation.js';
 import { isOfBucket, OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
@@ -30,11 +30,8 @@ interface CausalBuckets {
   /** True if this server may serve the causal keys of the bucket. */
   readonly serves: (id: BucketId, row: LogRow) => boolean;
   readonly intake: Intake;
-  /**
-   * True when this replica has all surviving writes of a server that was removed from the cluster
-   * at `epoch`.
-   */
-  readonly hasRest: (bucket: CausalBucket, server: Ordinal, epoch: Epoch) => boolean;
+  /** True when this replica has all surviving writes of the servers that were removed. */
+  readonly hasRest: (bucket: CausalBucket) => boolean;
   readonly change: (bucket: CausalBucket, change: Partial<CausalChange>, fresh: boolean) => void;
   /**
    * Call when a causal write is durable. `number` counts the writes that this server has accepted.

@@ -18,7 +18,7 @@ import {
 } from '../protocol/causal-record.js';
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
 import type { HostWith } from '../protocol/server-context.js';
-import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
+import type { BucketId, Ordinal } from '../common/ids.js';
 import type { Operation, AnsweredRecord, Result, StoredRecord } from '../common/operation.js';
 import { isOfLog, OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
@@ -64,8 +64,8 @@ interface Callbacks {
   /** Forwards the operation to a server that holds the bucket. */
   pass(request: number, operation: Operation, id: BucketId, row: LogRow): void;
   answer(request: number, bucket: BucketId, found: CausalAnswer, context: Context): void;
-  /** True when all surviving writes of a server that was given up at `epoch` are here. */
-  hasRest(bucket: CausalBucket, server: Ordinal, epoch: Epoch): boolean;
+  /** True when all surviving writes of the servers that were given up are here. */
+  hasRest(bucket: CausalBucket): boolean;
 }
 
 /** Result of an operation. */
@@ -282,8 +282,7 @@ export class CausalReads {
         server === self ? this.callbacks.ownUpTo(bucket, want) : this.knownOf(bucket, row, server);
       if (have >= want) continue;
       const isOver = givenUp > 0 && epoch <= view.epoch;
-      if (!isOver || !this.callbacks.hasRest(bucket, server, givenUp))
-        return { server, have, want };
+      if (!isOver || !this.callbacks.hasRest(bucket)) return { server, have, want };
     }
     return null;
   }
