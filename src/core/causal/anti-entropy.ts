@@ -105,9 +105,10 @@ export class AntiEntropy {
     const { view, outbox } = this.host;
     const groups = new Map<string, BucketId[]>();
     const acks: CausalAck[] = [];
-    for (const [id, asks] of queue) {
+    for (const [id, wantsAnswer] of queue) {
       if (acks.length >= mostMessages) break;
       queue.delete(id);
+      const asks = wantsAnswer || this.gossip.awaitsFormer(id, to);
       const { known, former } = this.buckets.get(id)!;
       const bucketEpoch = view.rows[id]?.epoch ?? 0;
       const alike: BucketId[] = [];

@@ -557,10 +557,14 @@ export class CausalServer {
     return false;
   }
 
-  /** True if the learner has what this primary had when the learner came. */
+  /** True if the learner knows the former holders, and has what this primary had at that time. */
   isReady(id: BucketId, learner: Ordinal): boolean {
     const bucket = this.buckets.get(id);
     if (bucket === undefined || (bucket.empty && bucket.former.size === 0)) return true;
+    if (!this.gossip.isInformed(id, learner)) {
+      this.antiEntropy.tell(bucket, learner, true);
+      return false;
+    }
     const isReady = this.learners.isReady(bucket, learner);
     if (!isReady) this.antiEntropy.suspect(id);
     return isReady;
@@ -750,7 +754,8 @@ export class CausalServer {
     if (!same || horizon > bucket.horizon || whole !== bucket.whole) {
       this.change(bucket, { former, whole, horizon });
     }
-    this.learners.adopt(bucket.id, row, stayed);
+    // A learner that skips views may never see a server that has left, so it needs those writes.
+    this.learners.adopt(bucket.id, row, left.length > 0 ? new Set() : stayed);
     this.tombstones.reconsider(bucket.id);
     // A writer that has failed may have reached only some holders.
     this.antiEntropy.suspect(bucket.id);

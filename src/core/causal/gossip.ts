@@ -38,6 +38,8 @@ interface Peer {
   epoch: Epoch;
   /** True if it waited for a former holder then. */
   hasFormer: boolean;
+  /** Epoch of its view when it last sent its vector without a request for ours. */
+  answeredEpoch: Epoch;
   /** View in which it became a holder, or a later one. Older answers are void. */
   readonly sinceEpoch: Epoch;
   /** True when it has adopted our leaving, and has all that we had for the bucket. */
@@ -243,6 +245,19 @@ export class CausalGossip {
     return this.peers.get(bucket)?.get(server)?.epoch ?? 0;
   }
 
+  /** True if the learner has received our former holders. Until then it requests our vector. */
+  isInformed(bucket: BucketId, learner: Ordinal): boolean {
+    return this.peer(bucket, learner).answeredEpoch >= this.host.view.rows[bucket]!.epoch;
+  }
+
+  /** True if this server is a learner, and has not received the former holders of that holder. */
+  awaitsFormer(bucket: BucketId, holder: Ordinal): boolean {
+    const row = this.host.view.rows[bucket];
+    if (row === undefined || row.replicas.includes(this.host.self)) return false;
+    const areHolders = row.target.includes(this.host.self) && holdersOf(row).has(holder);
+    return areHolders && this.reportedEpoch(bucket, holder) === 0;
+  }
+
   /** Union of the vectors of all other holders. */
   knownByOthers(bucket: BucketId): Vector {
     return this.others(bucket).reduce(
@@ -264,6 +279,7 @@ export class CausalGossip {
     peer.known = known;
     peer.epoch = epoch;
     peer.hasFormer = former.length > 0;
+    if (!message.asks) peer.answeredEpoch = epoch;
     const { self } = this.host;
     const acked = this.callbacks.isConfirmed(bucket) ? (known.get(self) ?? 0) : lastOf(known, self);
     if (acked < peer.acked) return;
@@ -565,6 +581,7 @@ export class CausalGossip {
         epoch: 0,
         sinceEpoch: this.host.view.epoch,
         hasFormer: false,
+        answeredEpoch: 0,
         released: false,
         owed: 0,
         owedMs: 0,

@@ -84,3 +84,48 @@ test('a read does not rely on vectors from before the latest removal', () => {
   cluster.pass(4000);
   expect(anna.get(1, 'key')).toBe('value');
 });
+
+function isProposed({ cluster }: Carts, learner: number): boolean {
+  const sent = cluster.node(1).toLeaderMessages;
+  return sent.some((one) => one.type === 'reconfigure' && one.admit === learner);
+}
+
+test('a learner is admitted only when it has received the former holders', () => {
+  const carts = partitioned();
+  const { cluster } = carts;
+  const anna = new Session(carts, 'anna');
+  anna.set(4, 'key', 'value');
+  cluster.adopt(viewIn(3, [1, 2]), [1, 2, 5]);
+  const { lost } = cluster;
+  cluster.lost = (one) => lost(one) || (one.to === 5 && one.message.type === 'causalAck');
+  cluster.adopt(viewIn(4, [1, 2], [1, 2, 5]), [1, 2, 5]);
+  cluster.pass(3000);
+  expect(isProposed(carts, 5)).toBe(false);
+  cluster.lost = lost;
+  cluster.pass(3000);
+  expect(isProposed(carts, 5)).toBe(true);
+  cluster.adopt(viewIn(5, [1, 2, 5]), [1, 2, 5]);
+  expect(anna.ask(5, 'key')).toBeUndefined();
+});
+
+test('a learner needs the writes of a server that left after the learner came', () => {
+  const carts = new Carts([1, 4], [5]);
+  const { cluster } = carts;
+  const anna = new Session(carts, 'anna');
+  anna.set(1, 'other', 'value');
+  cluster.adopt(viewIn(2, [1, 4], [1, 4, 5]));
+  cluster.pass(3000);
+  // The learner could have missed all views in which server 4 held the bucket.
+  const { lost } = cluster;
+  const carriers = ['causalPush', 'causalRecords'];
+  cluster.lost = (one) => lost(one) || (one.to === 5 && carriers.includes(one.message.type));
+  anna.set(4, 'key', 'value');
+  cluster.pass(500);
+  cluster.node(1).toLeaderMessages.length = 0;
+  cluster.adopt(viewIn(3, [1], [1, 5]));
+  cluster.pass(3000);
+  expect(isProposed(carts, 5)).toBe(false);
+  cluster.lost = lost;
+  cluster.pass(5000);
+  expect(isProposed(carts, 5)).toBe(true);
+});
