@@ -71,6 +71,8 @@ export class CausalBucket {
    * causal store even while the view leader has it out of the in-sync set.
    */
   whole = false;
+  /** True from a skipped view until the next admission. Any server may have been a holder in it. */
+  missedHolders = false;
   /**
    * True while writes that this server knows may be missing here, because a record was damaged. Its
    * version vector then proves nothing to others.

@@ -750,7 +750,10 @@ export class CausalServer {
     const same =
       former.length === bucket.former.size && former.every((one) => bucket.former.has(one));
     const whole = this.staysWhole(bucket, row, old);
-    const horizon = skipped && whole && this.mayHaveLeft(row, old) ? unseen : 0;
+    const hasGap = skipped && this.mayHaveLeft(row, old);
+    const horizon = hasGap && whole ? unseen : 0;
+    bucket.missedHolders ||= hasGap;
+    if (row.replicas.includes(this.host.self)) bucket.missedHolders = false;
     if (!same || horizon > bucket.horizon || whole !== bucket.whole) {
       this.change(bucket, { former, whole, horizon });
     }

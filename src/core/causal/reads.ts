@@ -276,7 +276,7 @@ export class CausalReads {
       const holds = holdersOf(row).has(server) && !hasHandedOver(server, row, this.host);
       const givenUp = removedBy(view, server);
       const held = holds || bucket.former.has(server) || givenUp > 0;
-      const counts = held || epoch > view.epoch;
+      const counts = held || epoch > view.epoch || bucket.missedHolders;
       if (server !== self && !counts) continue;
       const have =
         server === self ? this.callbacks.ownUpTo(bucket, want) : this.knownOf(bucket, row, server);

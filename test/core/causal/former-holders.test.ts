@@ -129,3 +129,19 @@ test('a learner needs the writes of a server that left after the learner came', 
   cluster.pass(5000);
   expect(isProposed(carts, 5)).toBe(true);
 });
+
+test('a replica that has skipped views does not assume that a server never held the bucket', () => {
+  const carts = new Carts([1, 2, 3], [4]);
+  const { cluster } = carts;
+  carts.cut(2);
+  cluster.adopt(viewIn(2, [1, 3], [1, 2, 3, 4]), [1, 3, 4]);
+  cluster.pass(3000);
+  cluster.adopt(viewIn(3, [1, 3, 4], [1, 2, 3, 4]), [1, 3, 4]);
+  const anna = new Session(carts, 'anna');
+  anna.set(4, 'key', 'value');
+  cluster.pass(500);
+  cluster.adopt(viewIn(4, [1, 3], [1, 2, 3]));
+  cluster.pass(1000);
+  carts.reconnect(2);
+  expect(anna.get(2, 'key')).toBe('value');
+});
