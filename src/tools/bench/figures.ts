@@ -114,10 +114,21 @@ const TICK_MS = 10;
 /** Positions of user time in `/proc/PID/stat` after the name. System time follows each. */
 const FIELD = { own: 11, children: 13 } as const;
 
-/** Returns the CPU time that these processes have used so far, in ms. */
+/**
+ * Returns the CPU time that these processes have used so far, in ms. `withChildren`: a process may
+ * have exited since it was listed, and then counts in its parent.
+ */
 export function cpuMs(pids: readonly number[], { withChildren = false } = {}): number {
-  const ofChildren = (pid: number): number => (withChildren ? statMs(pid, FIELD.children) : 0);
-  return pids.reduce((sum, pid) => sum + statMs(pid, FIELD.own) + ofChildren(pid), 0);
+  const of = (pid: number): number => {
+    if (!withChildren) return statMs(pid, FIELD.own);
+    try {
+      return statMs(pid, FIELD.own) + statMs(pid, FIELD.children);
+    } catch (error) {
+      if (/^(ENOENT|ESRCH)$/.test((error as NodeJS.ErrnoException).code ?? '')) return 0;
+      throw error;
+    }
+  };
+  return pids.reduce((sum, pid) => sum + of(pid), 0);
 }
 
 /** Like `cpuMs`, but exact to the nanosecond, and without the threads that have ended. */

@@ -36,9 +36,10 @@ export function bytesAt(path: string): number {
 
 /** Resolves when the background work of a system has ended, or after 30 s. */
 export async function untilIdle(system: Pick<DiskSystem, 'pids'>): Promise<void> {
+  const used = (): number => cpuMs(system.pids(), { withChildren: true });
   for (let waitedMs = 0; waitedMs < IDLE.deadlineMs; waitedMs += IDLE.forMs) {
-    const before = cpuMs(system.pids());
+    const before = used();
     await pause(IDLE.forMs);
-    if (cpuMs(system.pids()) - before <= IDLE.cpuMs) return;
+    if (used() - before <= IDLE.cpuMs) return;
   }
 }
