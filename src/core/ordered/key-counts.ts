@@ -131,12 +131,13 @@ export class KeyCounts {
     const { range, revision, untilMs } = counting;
     let count = 0;
     let rest: Key | null = null;
-    const visit = (version: KeyVersion): boolean => {
-      if (count === STEP_KEYS || this.host.now > untilMs) rest = version.key;
-      else count += 1;
+    const mayPass = (key: Key): boolean => {
+      if (count === STEP_KEYS || this.host.now > untilMs) rest = key;
       return rest === null;
     };
-    this.reader.read(space, range, revision, visit, (damage) => done(damage ?? count, rest));
+    const visit = ({ key }: KeyVersion): boolean => mayPass(key) && (count += 1) > 0;
+    const onRead = (damage?: Damage): void => done(damage ?? count, rest);
+    this.reader.read(space, range, revision, visit, onRead, { mayPass });
   }
 }
 

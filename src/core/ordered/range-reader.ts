@@ -1,3 +1,4 @@
+import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import {
   isInRange,
@@ -17,7 +18,8 @@ import {
 } from '../protocol/outbox.js';
 import type { HostWith } from '../protocol/server-context.js';
 import { inside, outside } from '../records/range-lists.js';
-import { justAfter, keysWith, restOf } from '../records/scan-pages.js';
+import { justAfter, justBefore, keysWith, restOf } from '../records/scan-pages.js';
+import { findFirstChanged } from './first-changed.js';
 import type { FormerVersions } from './former-versions.js';
 import {
   type BareOf,
@@ -56,11 +58,10 @@ export interface OnPage {
 }
 
 interface ReadOptions extends Partial<Pick<Need, 'isReverse' | 'values'>> {
-  /**
-   * Keys that were deleted after the revision may be missing. To find them, a read passes every
-   * deleted key of its range that is in the history, such as all finished jobs of a queue.
-   */
+  /** Keys that were deleted after the revision may be missing, which saves the search for them. */
   readonly skipsDeleted?: boolean;
+  /** Called after a page without a key to visit. Returns false to stop the read before `key`. */
+  readonly mayPass?: (key: Key) => boolean;
 }
 
 /** The keys that a page begins after. In reverse: see `RangeReader.page`. */
@@ -69,6 +70,8 @@ interface PageOfKeys {
   readonly until: string;
   readonly limit: number;
   readonly isReverse: boolean;
+  /** Most pages of the history that are read to skip deleted keys. */
+  readonly historyPages: number;
 }
 
 /** `last`: the name that the next page begins after. */
@@ -79,6 +82,17 @@ interface DeletedPage {
   readonly deleted: readonly NamedRow[];
   /** The name that the last key would have if it were present; null if no more follow. */
   readonly last: string | null;
+}
+
+const NONE_DELETED: DeletedPage = { deleted: [], last: null };
+
+/**
+ * A read at a former revision passes the deleted keys of its range, such as all finished jobs of a
+ * queue, because some may have existed then. The history since that revision names those, but may
+ * be longer. So after 2, 8, 32, … pages without a key, a read tries as many pages of the history.
+ */
+function historyPagesAfter(emptyPages: number): number {
+  return Math.log2(emptyPages) % 2 === 1 ? emptyPages : 0;
 }
 
 /** Returns where the rows of deleted keys begin that belong to a page. */
@@ -215,16 +229,19 @@ export class RangeReader {
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (damage?: Damage) => void,
-    { isReverse = false, values, skipsDeleted = false }: ReadOptions = {},
+    { isReverse = false, values, skipsDeleted = false, mayPass }: ReadOptions = {},
   ): void {
     // The sweep may finish between the read of a page and its arrival.
     const { rangeTombstone, revision: newest } = this.rows.stateOf(space, true);
     const mostRows = revision === newest ? LIMITS.scanRecords : MOST_ROWS;
+    let emptyPages = 0;
     const visitRow = ({ name, bytes, damage }: NamedRow): boolean => {
       const key = keyOfNewest(name);
       // A lost row is read again, which throws unless it was repaired since.
       const version = this.former.at(space, key, revision, damage ? undefined : bytes, true);
-      return version === undefined || isHidden(rangeTombstone, version, revision) || visit(version);
+      if (version === undefined || isHidden(rangeTombstone, version, revision)) return true;
+      emptyPages = 0;
+      return visit(version);
     };
     const cold = (rows: readonly NamedRow[]): NeededRow[] => {
       let left = values?.() ?? 0;
@@ -248,15 +265,19 @@ export class RangeReader {
         if (page instanceof Damage) return done(page);
         const ends = () =>
           page.rows.some((row) => isInRange(keyOfNewest(row.name), part) && !visitRow(row));
+        emptyPages += 1;
         const isEnd = this.host.integrity.guarded(ends);
-        if (isEnd !== false) done(isEnd === true ? undefined : isEnd);
+        if (isEnd !== false) return done(isEnd === true ? undefined : isEnd);
+        const passed = emptyPages > 0 && page.last !== null ? keyOfNewest(page.last) : null;
+        if (passed !== null && isInRange(passed, part) && mayPass?.(passed) === false) done();
         else next(page.last === null ? at + 1 : at, page.last, Math.min(4 * limit, mostRows));
       };
       onPage.cold = cold;
       const from = last ?? (isReverse ? newestRow(part.end) : beforeNewest(part.start));
       const until = newestRow(isReverse ? part.start : part.end);
       const since = skipsDeleted ? Infinity : revision;
-      const readAll = () => this.keys(space, since, { from, until, limit, isReverse }, onPage);
+      const wanted = { from, until, limit, isReverse, historyPages: historyPagesAfter(emptyPages) };
+      const readAll = () => this.keys(space, since, wanted, onPage);
       if (!hidden.includes(part)) return readAll();
       const rest = last === null ? part : restOf(part, keyOfNewest(last), isReverse);
       this.newerKeys(space, rangeTombstone!.revision, { ...rest, limit, isReverse }, (page) =>
@@ -299,21 +320,22 @@ export class RangeReader {
   private keys(
     space: Space,
     revision: Revision,
-    { from, until, limit, isReverse }: PageOfKeys,
+    { from, until, limit, isReverse, historyPages }: PageOfKeys,
     done: OnKeys,
   ): void {
     const before = this.rows.stateOf(space, true);
-    const readDeleted = (then: (page: DeletedPage) => void): void => {
+    const isAfter = isReverse ? isBefore : (one: string, other: string) => isBefore(other, one);
+    const readDeleted = (then: (page: DeletedPage) => void, after = from): void => {
       const end = until === '' && !isReverse ? justAfter(Row.deleted) : deletedRow(until);
       const onPage: OnPage = (found, hasMore) => {
         if (found instanceof Damage) done(found);
         else then({ deleted: found, last: hasMore ? nameIn(found.at(-1)!.name) : null });
       };
       onPage.cold = done.cold;
-      this.names(space, startOfDeleted(from, isReverse), onPage, limit, isReverse, end);
+      this.names(space, startOfDeleted(after, isReverse), onPage, limit, isReverse, end);
     };
-    const readPresent = (first: DeletedPage | null): void => {
-      const bound = first?.last ?? null;
+    const readPresent = (first: DeletedPage): void => {
+      const bound = first.last;
       const onPage: OnPage = (found, hasMore) => {
         const present = found instanceof Damage ? [] : found;
         const last = hasMore ? present.at(-1)!.name : bound;
@@ -321,7 +343,7 @@ export class RangeReader {
         if (found instanceof Damage) done(found);
         else if (deleted <= revision) done({ rows: present, last });
         // A sweep moves rows without a transaction, so `changedSince` does not find them.
-        else if (first !== null && parts === before.parts) merge(present, last, first);
+        else if (parts === before.parts) merge(present, last, first);
         else readDeleted((again) => merge(present, last, again));
       };
       // In reverse, other rows come after those of the keys, and one of them may be lost.
@@ -346,7 +368,6 @@ export class RangeReader {
         }
       });
       if (damage instanceof Damage) return done(damage);
-      const isAfter = isReverse ? isBefore : (one: string, other: string) => isBefore(other, one);
       const ends = [lastPresent, lastDeleted].filter((name) => name !== null);
       const last = ends.reduce<string | null>(
         (first, name) => (first === null || isAfter(first, name) ? name : first),
@@ -359,10 +380,17 @@ export class RangeReader {
         .toSorted((one, other) => (isAfter(one.name, other.name) ? 1 : -1));
       done({ rows: merged, last });
     };
+    if (before.deleted <= revision) return readPresent(NONE_DELETED);
+    const names = isReverse ? { start: until, end: from } : { start: `${from}\0`, end: until };
+    const search = { names, isReverse, after: revision, upTo: before.revision };
     // The deleted keys bound the other page. Otherwise each page of a range that was deleted as a
     // whole would pass over the engine's tombstones of all further keys.
-    if (before.deleted > revision) readDeleted(readPresent);
-    else readPresent(null);
+    findFirstChanged(this, space, search, historyPages, (first) => {
+      if (first === 'unknown') readDeleted(readPresent);
+      else if (first === 'none') readPresent(NONE_DELETED);
+      else if (isReverse) readDeleted(readPresent, `${first.name}\0`);
+      else readDeleted(readPresent, justBefore(first.name) > from ? justBefore(first.name) : from);
+    });
   }
 }
 

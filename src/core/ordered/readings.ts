@@ -231,6 +231,7 @@ export class Readings {
     };
     base.beginTurn();
     const skipsDeleted = run.isValidated === true && revision === run.revision;
-    this.reader.read(run.space, range, revision, visit, onRead, { ...need, skipsDeleted });
+    const options = { ...need, skipsDeleted, mayPass: () => !this.isLate(run) };
+    this.reader.read(run.space, range, revision, visit, onRead, options);
   }
 }
