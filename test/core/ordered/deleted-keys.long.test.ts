@@ -35,17 +35,17 @@ const readOf = (options: Partial<ReadOptions>, range = JOBS) =>
   asked({ type: 'read', range, options: { ...PLAIN_READ, ...options } });
 
 /** The jobs from `FINISHED` on wait, up to the next 5. `rows` counts the rows that are read. */
-function usedQueue() {
+function usedQueue(value = 'v') {
   const cluster = ordered();
   const run = (steps: readonly Step[]) => settled(cluster, asked(transaction(steps)));
-  run([put('job/!', 'v')]);
+  run([put('job/~', 'v')]);
   for (let from = 0; from < FINISHED; from += 250) {
     const names = Array.from({ length: 250 }, (_, at) => jobOf(from + at));
-    run(names.map((name) => put(name, 'v')));
+    run(names.map((name) => put(name, value)));
     run(names.map(deleteOf));
   }
   const waiting = [0, 1, 2, 3, 4].map((at) => jobOf(FINISHED + at));
-  run([deleteOf('job/!'), ...waiting.map((name) => put(name, 'v'))]);
+  run([deleteOf('job/~'), ...waiting.map((name) => put(name, 'v'))]);
   const { store } = cluster.node(1);
   const scan = store.scan.bind(store);
   let rows = 0;
@@ -70,6 +70,19 @@ test.each([{}, { isReverse: true }, { countOnly: true }])(
   },
 );
 
+test('a read finds the jobs that a range tombstone has deleted since its revision', () => {
+  const { cluster, run, waiting } = usedQueue();
+  Object.assign(cluster.node(1).machine.settings, { deletedAtOnce: 3 });
+  // The transaction lists the first keys, so these come before the finished jobs.
+  const first = [1, 2, 3, 4].map((at) => `job/!${at}`);
+  run(first.map((key) => put(key, 'v')));
+  const { revision } = stateOf(cluster);
+  run([{ type: 'delete', range: JOBS }]);
+  cluster.pass(500);
+  expect(stateOf(cluster).parts).toBeGreaterThan(0);
+  expect(keysOf(answerOf(cluster, 1, readOf({ revision })))).toEqual([...first, ...waiting]);
+});
+
 test('the retry of a claim passes few of the finished jobs', () => {
   const { cluster, run, waiting, rows } = usedQueue();
   const claim = asked(
@@ -85,7 +98,8 @@ test('the retry of a claim passes few of the finished jobs', () => {
 test.each([{}, { countOnly: true }])(
   'a read with %j stops among deleted keys at its timeout, and its retry is right',
   (options) => {
-    const { cluster, rows } = usedQueue();
+    // The history since the revision is too long to search.
+    const { cluster, rows } = usedQueue('v'.repeat(500));
     const operation = readOf({ ...options, revision: 2 });
     const request = cluster.submit(1, Operation.of({ ...operation, timeoutMs: 1 }));
     cluster.step();

@@ -97,7 +97,11 @@ test('a backup of a busy queue continues in a new cluster, with jobs in every st
   const busy = before.worker(({ data }) => new Promise((done) => hangs(data) || done(data)), {
     lockDuration: 10_000,
   });
-  await waitFor('the first jobs', WAIT_MS, async () => (await before.queue.getCompletedCount()) > 0);
+  await waitFor(
+    'the first jobs',
+    WAIT_MS,
+    async () => (await before.queue.getCompletedCount()) > 0,
+  );
   expect(await old.client(['backup', file])).toMatchObject({ code: 0 });
   await busy.close(true);
 
