@@ -35,13 +35,15 @@ const readOf = (options: Partial<ReadOptions>, range = JOBS) =>
   asked({ type: 'read', range, options: { ...PLAIN_READ, ...options } });
 
 /** The jobs from `FINISHED` on wait, up to the next 5. `rows` counts the rows that are read. */
-function usedQueue(value = 'v') {
+function usedQueue() {
   const cluster = ordered();
+  // A delete of more keys logs a range tombstone.
+  Object.assign(cluster.node(1).machine.settings, { deletedAtOnce: 3 });
   const run = (steps: readonly Step[]) => settled(cluster, asked(transaction(steps)));
   run([put('job/~', 'v')]);
   for (let from = 0; from < FINISHED; from += 250) {
     const names = Array.from({ length: 250 }, (_, at) => jobOf(from + at));
-    run(names.map((name) => put(name, value)));
+    run(names.map((name) => put(name, 'v')));
     run(names.map(deleteOf));
   }
   const waiting = [0, 1, 2, 3, 4].map((at) => jobOf(FINISHED + at));
@@ -72,7 +74,6 @@ test.each([{}, { isReverse: true }, { countOnly: true }])(
 
 test('a read finds the jobs that a range tombstone has deleted since its revision', () => {
   const { cluster, run, waiting } = usedQueue();
-  Object.assign(cluster.node(1).machine.settings, { deletedAtOnce: 3 });
   // The transaction lists the first keys, so these come before the finished jobs.
   const first = [1, 2, 3, 4].map((at) => `job/!${at}`);
   run(first.map((key) => put(key, 'v')));
@@ -98,8 +99,10 @@ test('the retry of a claim passes few of the finished jobs', () => {
 test.each([{}, { countOnly: true }])(
   'a read with %j stops among deleted keys at its timeout, and its retry is right',
   (options) => {
-    // The history since the revision is too long to search.
-    const { cluster, rows } = usedQueue('v'.repeat(500));
+    const { cluster, run, rows } = usedQueue();
+    // The history does not name the keys of a range tombstone, so the read cannot skip any.
+    run([{ type: 'delete', range: JOBS }]);
+    cluster.pass(500);
     const operation = readOf({ ...options, revision: 2 });
     const request = cluster.submit(1, Operation.of({ ...operation, timeoutMs: 1 }));
     cluster.step();
