@@ -24,13 +24,16 @@ export const ALL_JOBS = 1_000_000;
 const SAMPLES_IN_TENTH = 3;
 const BULK = 100;
 const POLL_MS = 100;
+/** Bull Board refreshes its page at this interval, ms. */
+const DASHBOARD_MS = 5000;
 /** It depends on the other programs of the machine, so it is only printed. */
 const RATE = 'jobs/s';
 
 /**
- * Passes `jobs` through a backlog of a tenth as many. A smaller run has a smaller history, but
- * may end before the write-ahead log is full. Throws if CPU time for each job, memory or disk is
- * more than 10 % higher in the last third of the run than in the second, or the backlog changes.
+ * Passes `jobs` through a backlog of a tenth as many, beside the queries of a dashboard. A smaller
+ * run has a smaller history, but may end before the write-ahead log is full. Throws if a call
+ * fails, if CPU time for each job, memory or disk is more than 10 % higher in the last third of the
+ * run than in the second, or if the backlog changes.
  */
 export async function standingBacklog(
   cluster: LocalCluster,
@@ -68,10 +71,16 @@ export async function standingBacklog(
     workersMs: cpuMsOf(workers),
     serversMs: cpuMsOf(servers),
   });
+  let shownMs = 0;
+  const showDashboard = async (): Promise<void> => {
+    if (performance.now() - shownMs < DASHBOARD_MS) return;
+    shownMs = performance.now();
+    await Promise.all([queue.getJobCounts(), queue.getWaiting(0, 9), queue.getActive(0, 9)]);
+  };
   const measure = async (): Promise<Sample> => {
     const before = await totals();
     const goal = before.jobs + jobs / 10 / SAMPLES_IN_TENTH;
-    const isReached = async () => (await completed()) >= goal;
+    const isReached = async () => (await showDashboard().then(completed)) >= goal;
     await waitFor(`${Math.ceil(goal)} jobs`, 5 * PATIENCE_MS, isReached, POLL_MS);
     const after = await totals();
     const passed = after.jobs - before.jobs;
