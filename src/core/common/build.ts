@@ -31,28 +31,34 @@ export class IncompatibleBuild extends Error {
 }
 
 /** Returns a text such as `kvs 0.2.0 (protocol versions 1 to 2)`. */
-export function buildText({ name, oldestProtocol: oldest, newestProtocol: newest }: Build): string {
-  const versions = oldest === newest ? `version ${newest}` : `versions ${oldest} to ${newest}`;
-  return `kvs ${name} (protocol ${versions})`;
+export function buildText(build: Build): string {
+  return `kvs ${build.name} (protocol ${versionsText(build)})`;
+}
+
+function versionsText({ oldestProtocol: oldest, newestProtocol: newest }: Build): string {
+  return oldest === newest ? `version ${newest}` : `versions ${oldest} to ${newest}`;
 }
 
 /**
  * Returns why `build` cannot be part of a cluster with the active version `protocol`, or null.
- * `subject` names the cluster or its data, and the build that it has.
+ * `subject` names the cluster or its data, and the build that it has. `program` names the process
+ * that runs `build`.
  */
 export function protocolProblem(
   subject: string,
   protocol: number,
   build: Build,
+  program = 'this program',
 ): IncompatibleBuild | null {
   const isTooOld = protocol > build.newestProtocol;
   if (!isTooOld && protocol >= build.oldestProtocol) return null;
-  const what = `${subject} has protocol version ${protocol}, which ${buildText(build)} lacks`;
+  const supported = `${program} (kvs ${build.name}) supports only ${versionsText(build)}`;
   return new IncompatibleBuild(
-    what,
+    `${subject} has protocol version ${protocol}, but ${supported}`,
     isTooOld
       ? `use a newer build than ${build.name}: a finalized upgrade cannot be rolled back`
-      : 'upgrade one minor version at a time, each with `kvs-client upgrade finalize`',
+      : 'upgrade the cluster one minor version at a time, and run `kvs-client upgrade finalize` ' +
+          'after each step',
   );
 }
 
@@ -78,12 +84,13 @@ export function callerProblem(caller: Build, protocol: number): IncompatibleBuil
   const isOlder = caller.newestProtocol < BUILD.oldestProtocol;
   if (isOlder || caller.oldestProtocol > BUILD.newestProtocol) {
     return new IncompatibleBuild(
-      `${buildText(caller)} has called ${buildText(BUILD)}, and they share no protocol version`,
+      `your program, ${buildText(caller)}, is too ${isOlder ? 'old' : 'new'} for the cluster, ` +
+        `which runs ${buildText(BUILD)}`,
       isOlder
-        ? `upgrade the caller, which has ${caller.name}`
-        : `use an older caller, or upgrade the cluster from ${BUILD.name}`,
+        ? `upgrade kvs in your program from ${caller.name}`
+        : `use an older kvs in your program, or upgrade the cluster from ${BUILD.name}`,
     );
   }
   if (protocol === 0 || protocol >= caller.oldestProtocol) return null;
-  return protocolProblem(`the cluster, which runs ${buildText(BUILD)},`, protocol, caller);
+  return protocolProblem(`the cluster (kvs ${BUILD.name})`, protocol, caller, 'your program');
 }

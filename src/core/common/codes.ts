@@ -166,9 +166,9 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     1,
     false,
     true,
-    'start all servers; then write or delete the key, or run `kvs-client restore FILE --existing ' +
-      'keep`; an ordered namespace must first be backed up and deleted: see "Lost keys" in ' +
-      'docs/troubleshooting.md',
+    'start all servers, as one may have an intact copy; otherwise overwrite or delete the key, ' +
+      'or restore it: `kvs-client restore FILE --existing keep`; for ordered namespaces, see ' +
+      '"Lost keys" in docs/troubleshooting.md',
   ),
   [Code.DiskFull]: row(
     'DISK_FULL',
@@ -193,7 +193,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     1,
     false,
     true,
-    'read the newest revision; to watch, begin with a snapshot',
+    'read the current values instead; restart a watch from a snapshot of the current values',
   ),
   [Code.LockLost]: row(
     'LOCK_LOST',
@@ -249,7 +249,8 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     1,
     false,
     true,
-    'name a revision that exists; a namespace that was created again counts from 1',
+    'use a revision that exists; if the namespace was deleted and created again, its revisions ' +
+      'have restarted',
   ),
   [Code.WrongCluster]: row(
     'WRONG_CLUSTER',
@@ -273,7 +274,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     1,
     false,
     true,
-    'builds work together if they are at most one minor version apart',
+    'use versions of kvs that are at most one minor version apart, such as 0.1 and 0.2',
   ),
   [Code.NotAllowed]: row(
     'NOT_ALLOWED',
@@ -281,7 +282,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     7,
     false,
     true,
-    'ask an administrator for `kvs-client user grant`',
+    'ask an administrator to give you the permission with `kvs-client user grant`',
   ),
   [Code.CannotAdd]: row(
     'CANNOT_ADD',

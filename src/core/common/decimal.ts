@@ -36,7 +36,7 @@ export function sumOf(
       before === null
         ? 'the value of the key is not a whole number'
         : 'the sum is outside the range of safe integers';
-    return { code: Code.CannotAdd, detail: `${why}; accepted: ${DECIMAL_RANGE}` };
+    return { code: Code.CannotAdd, detail: `${why}; counters range from ${DECIMAL_RANGE}` };
   }
   if (sum >= 0 || !ifNotNegative) return sum;
   return {

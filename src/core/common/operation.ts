@@ -305,7 +305,7 @@ export const NO_RECORDS: readonly AnsweredRecord[] = [];
 export const LOCK_LOST = 'the lock was lost, so nothing was written';
 /** Why an operation is refused that names earlier writes in `after`. */
 export const OUT_OF_ORDER =
-  'this call must follow an earlier write of this client to the key, which has not taken effect';
+  "this call was not run, because this client's earlier write to the same key has not taken effect";
 const NO_WRITES: readonly ConditionalWrite[] = [];
 
 /** The server that answers an operation. */

@@ -18,7 +18,7 @@ export const RESOURCES = {
   operations: { name: 'bytes of open operations', bound: 512 * MIB, share: 1 / 2 },
   watches: { name: 'bytes of waiting watches', bound: 256 * MIB, share: 1 / 2 },
   reserve: { name: 'bytes accepted while the disk is behind', bound: 16 * MIB, share: 1 / 2 },
-  causalWrites: { name: 'bytes of causal writes before the disk', bound: 16 * MIB, share: 1 / 2 },
+  causalWrites: { name: 'bytes of unflushed causal writes', bound: 16 * MIB, share: 1 / 2 },
   clientIds: { name: 'client ids of a log', bound: 2 ** 18, share: 1 / 16 },
   prepared: { name: 'bytes of prepared transactions of a log', bound: 8 * MIB, share: 1 / 2 },
   votes: { name: 'bytes of waiting votes of a log', bound: 32 * MIB, share: 1 / 2 },

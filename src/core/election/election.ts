@@ -218,7 +218,7 @@ export class Election {
     if (member !== undefined) this.onServer(member.id);
     if (message.type === 'heartbeat' && message.epoch > tenure.view.epoch) {
       // The registration shows whether there is a successor, or the store has lost epochs.
-      const what = `this view leader does not know epoch ${message.epoch}`;
+      const what = `this server has a newer epoch (${message.epoch}) than the view leader`;
       reply({ type: 'refusal', code: 'REGISTER_AGAIN', message: what });
     } else tenure.step(from, message, now, reply);
   }
@@ -398,7 +398,7 @@ export class Election {
     else if (known !== null && sound !== null && known.clusterId !== sound.clusterId) {
       this.halt('foreign');
     } else if (known !== null && record.loss === '' && (view?.epoch ?? 0) < known.epoch) {
-      const loss = `it had epoch ${known.epoch}, and then epoch ${view?.epoch ?? 0}`;
+      const loss = `its epoch fell from ${known.epoch} to ${view?.epoch ?? 0}`;
       // The active one stays, because it may be recovering the view already.
       this.link.write({ ...former, active, loss }, this.ranMs);
     } else if (this.recovers && sound !== null) {
@@ -417,7 +417,7 @@ export class Election {
     if (!lacksView(record, epoch, viewAtMs)) return false;
     const known = Array.from(record.view.members.values()).find((one) => one.id === id);
     const server = known?.ordinal ?? id;
-    this.resign(`server ${server} has a view that is not in the view store`);
+    this.resign(`server ${server} has a cluster configuration that is not in the view store`);
     const loss = `it has epoch ${record.view.epoch}, and lacks epoch ${epoch} of server ${server}`;
     this.claim({ ...record, loss });
     return true;
@@ -450,5 +450,5 @@ export class Election {
 }
 
 function describe({ address }: Candidate): string {
-  return `the view store names the view leader at ${address}`;
+  return `the view leader at ${address} has taken over`;
 }

@@ -21,7 +21,7 @@ export type MoveStep =
 export function nextMoveStep(from: Place, to: Place, random: number): MoveStep {
   const { view, movedTo, moves } = from.record;
   const there = to.record.view?.clusterId;
-  if (view === null) return refused(`${from.name} holds no cluster view`, 'check --move-from');
+  if (view === null) return refused(`${from.name} holds no cluster to move`, 'check --move-from');
   if (there !== undefined && there !== view.clusterId) {
     return refused(`${to.name} holds another cluster, ${there}`, 'name an empty --view-store');
   }
@@ -48,12 +48,12 @@ export function nextMoveStep(from: Place, to: Place, random: number): MoveStep {
   }
   if (mark + 1 !== moves) {
     const why =
-      `the cluster view was moved to ${to.name}, but is not there: that name now leads to ` +
-      'another store, or the store has lost its data';
+      `the cluster's configuration was moved to ${to.name}, but is missing there: that address ` +
+      'now points to another store, or the store has lost its data';
     return refused(
       why,
-      'give --view-store the store that holds the view; if the view is lost, name an empty ' +
-        'store and add --recover',
+      'point --view-store at the store that has the configuration; if that is lost, point it ' +
+        'at an empty store and add --recover',
     );
   }
   return { kind: 'copy', record: { ...from.record, stamp: 'copy', movedTo: '' } };

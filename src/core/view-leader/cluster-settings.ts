@@ -139,8 +139,10 @@ function objectionTo(changed: ViewParameters, before: ViewParameters): OperatorR
   const { replicaCount, minInSync, policy } = changed;
   if (policy === 'shards' && replicaCount !== before.replicaCount) {
     const hint =
-      'add servers to its shards, or change their number with `kvs-client shards reshard COUNT`';
-    return cannot('NOT_WITH_SHARDS', `every server of a shard holds its data: ${hint}`);
+      'add servers, or change the number of shards with `kvs-client shards reshard COUNT`';
+    const why = 'each server of a shard is a replica';
+    const what = `the number of replicas cannot be set with --policy shards, where ${why}`;
+    return cannot('NOT_WITH_SHARDS', `${what}; ${hint}`);
   }
   if (replicaCount < 1 || replicaCount > LIMITS.replicas || minInSync < 1) {
     const range = `replicas must be from 1 to ${LIMITS.replicas}, and min-in-sync at least 1`;
@@ -176,30 +178,31 @@ function effectsOf(changed: ViewParameters, { parameters: before, rows }: View):
   const effects: string[] = [];
   const replicas = `${replicaCount} instead of ${before.replicaCount} replicas`;
   if (replicaCount > before.replicaCount) {
-    effects.push(`buckets get ${replicas}, as far as there are servers: data is copied`);
+    effects.push(`buckets get ${replicas}, if there are enough servers: data is copied`);
   } else if (replicaCount < before.replicaCount) {
     effects.push(`buckets keep ${replicas}: copies are deleted, and fewer failures are survived`);
   }
   const acknowledged = `a write needs ${minInSync} instead of ${before.minInSync} in-sync replicas`;
   if (minInSync > before.minInSync) {
-    effects.push(`${acknowledged}, in buckets that have or had as many`);
+    effects.push(`${acknowledged}, except in buckets that have never had that many`);
   } else if (minInSync < before.minInSync) {
     const waiting = rows.filter(({ replicas: { length }, floor }) => length < floor);
     const freed = waiting.filter((row) => row.replicas.length >= floorOf(row, minInSync));
-    const lost = `it can be lost with ${minInSync === 1 ? 'one server' : `${minInSync} servers`}`;
+    const servers = minInSync === 1 ? 'one server' : `${minInSync} servers`;
+    const lost = `losing ${servers} can lose acknowledged writes`;
     const again = freed.length > 0 ? `; ${freed.length} buckets take writes again` : '';
     effects.push(`${acknowledged}: ${lost}${again}`);
   }
   if (rebalanceRateBytes !== before.rebalanceRateBytes) {
     const limit =
-      rebalanceRateBytes === 0 ? 'as fast as clients allow' : `at ${rebalanceRateBytes} bytes/s`;
-    effects.push(`a server fetches what is to be moved ${limit}`);
+      rebalanceRateBytes === 0 ? 'as fast as the load allows' : `at ${rebalanceRateBytes} bytes/s`;
+    effects.push(`in a rebalance, each server copies data ${limit}`);
   }
   if (changed.slowAfterMs !== before.slowAfterMs) {
     effects.push(
       changed.slowAfterMs === 0
         ? 'writes wait for a slow replica until it is down'
-        : `a replica that is ${changed.slowAfterMs} ms late leaves the write path`,
+        : `writes stop waiting for a replica that is ${changed.slowAfterMs} ms late`,
     );
   }
   return effects;

@@ -84,7 +84,7 @@ function copyWarnings(view: View, kind: Kind): string[] {
     const where = named(view, kind, finding.domains);
     const effect = {
       lost: `loses all copies of ${finding.buckets} buckets`,
-      stopped: `stops the writes of ${finding.buckets} buckets, which keep too few copies`,
+      stopped: `stops the writes of ${finding.buckets} buckets, as too few copies would remain`,
       shared: `takes several copies of ${finding.buckets} buckets at once`,
     }[risk];
     return [`the loss of ${where} ${effect}; ${remedy(view, kind, risk, finding)}`];
@@ -108,16 +108,16 @@ function riskOf(view: View, row: LogRow, copies: number, most: number): Risk | n
 function remedy({ parameters }: View, kind: Kind, risk: Risk, finding: Finding): string {
   const hasShards = parameters.policy === 'shards';
   if (finding.isAvoidable && !hasShards) {
-    return 'a move that spreads them has not finished: see `kvs-client rebalance status`';
+    return 'the rebalance that spreads these copies is not done: see `kvs-client rebalance status`';
   }
   const where = kind === 'zone' ? 'in another zone' : 'on another machine';
   const orMove = finding.isAvoidable
-    ? ', or move one: `kvs-client shards add-member SHARD SERVER`'
+    ? ', or move a server to another shard: `kvs-client shards add-member SHARD SERVER`'
     : '';
   const andCopy = !hasShards && finding.copies < 3 ? ' and keep 3 replicas' : '';
   const orLower =
     risk === 'stopped' ? ', or write with one copy: `kvs-client settings set min-in-sync=1`' : '';
-  return `have a server ${where}${andCopy}${orMove}${orLower}`;
+  return `run a server ${where}${andCopy}${orMove}${orLower}`;
 }
 
 /** Warns if one domain has all live view leaders and a server, which nothing could take out. */

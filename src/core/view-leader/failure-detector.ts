@@ -263,7 +263,7 @@ export class FailureDetector {
     const why = vanished < present ? ', but no other server reports them as unreachable' : '';
     const brake =
       `${what}${why}: they were stopped, lack CPU time, or the view leader is cut off from ` +
-      'them; the view stays unchanged until they are back, or other servers report them ' +
+      'them; no failover happens until they are back, or other servers report them ' +
       'as unreachable';
     // Servers without data can leave, because no bucket changes.
     const mayLeave = (server: Ordinal): boolean => leaving.has(server) || !hasData(server);

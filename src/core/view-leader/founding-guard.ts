@@ -29,15 +29,16 @@ export class FoundingGuard {
   refusalOf({ clusterId }: Registrant, now: number): RegisterAnswer | null {
     if (this.objection === '' && clusterId !== '' && clusterId !== this.ownId) {
       this.objection =
-        `the view leader has no view, but servers of cluster ${clusterId} register with it, so ` +
-        'it creates no new cluster; their data is kept; start it with its former data ' +
-        'directory, or with --recover if that is lost; for a new cluster, stop those servers ' +
-        'and restart it';
+        'the view leader has no view (stored cluster configuration), but servers of cluster ' +
+        `${clusterId} try to join; their data is kept; restart the view leader with its former ` +
+        'data directory, or with --recover if that is lost; to create a new cluster instead, ' +
+        'stop those servers and restart the view leader';
     }
     if (this.objection !== '') return { ok: false, code: VIEW_LOST, message: this.objection };
     if (now >= this.untilMs) return null;
     const message =
-      'the view leader has just started, and waits for servers of an existing cluster';
+      'the view leader has just started, and waits for servers of an existing cluster before it ' +
+      'creates a new one';
     return { ok: false, code: TOO_EARLY, message };
   }
 }

@@ -56,14 +56,16 @@ export class NamespaceCommands {
     if (history !== null && (mode !== Mode.Strong || ttlMs > 0)) {
       const why =
         mode === Mode.Strong
-          ? 'an ordered namespace takes no time to live, because its keys expire with leases'
+          ? 'an ordered namespace cannot have a default time to live; omit --ttl'
           : 'a namespace cannot be both ordered and causal';
       return unchanged('INVALID', why);
     }
     if (previous && (mode !== Mode.Strong || history !== null)) {
       const why =
-        history === null ? 'a causal one cannot be watched' : 'an ordered one always keeps them';
-      return unchanged('INVALID', `only a hashed strong namespace logs previous values; ${why}`);
+        history === null
+          ? 'a causal namespace cannot be watched'
+          : 'an ordered namespace always keeps previous values';
+      return unchanged('INVALID', `--previous does not apply, because ${why}; omit the option`);
     }
     const problem = this.objectionTo(replicas);
     if (problem !== null) return problem;

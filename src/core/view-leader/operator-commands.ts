@@ -107,8 +107,8 @@ export class OperatorCommands {
     const needed = floors.reduce((most, floor) => Math.max(most, floor), 0);
     if (servers >= needed) return null;
     const lower = `\`kvs-client settings set min-in-sync=${servers}\``;
-    const have = `${when} there are ${servers}: add a server first, or accept fewer: ${lower}`;
-    return cannot('TOO_FEW_SERVERS', `writes need ${needed} in-sync replicas; ${have}`);
+    const what = `writes need ${needed} in-sync replicas, but ${when} there would be ${servers}`;
+    return cannot('TOO_FEW_SERVERS', `${what}; add a server first, or accept fewer: ${lower}`);
   }
 
   /** Refuses when shards would have too few servers for their writes. */
@@ -118,7 +118,9 @@ export class OperatorCommands {
     const needed = shardCount * least;
     if (policy !== 'shards' || servers >= needed) return null;
     const needs = `${shardCount} shards need ${needed} servers, ${least} each`;
-    const have = `${when} there are ${servers}: reshard, or add a server first`;
+    const have =
+      `${when} there are ${servers}: add a server first, or use fewer shards ` +
+      '(`kvs-client shards reshard COUNT`)';
     return cannot('TOO_FEW_SERVERS', `${needs}; ${have}`);
   }
 
@@ -159,7 +161,8 @@ export class OperatorCommands {
   steer({ paused, cancel = false }: Steering): Steered {
     const { parameters } = this.draft;
     if (cancel && parameters.policy === 'shards') {
-      const hint = 'change the shards back instead: shards reshard, or shards add-member';
+      const hint =
+        'change the shards back with `kvs-client shards reshard` or `kvs-client shards add-member`';
       return cannot('NOT_WITH_SHARDS', `a change of shards cannot be cancelled; ${hint}`);
     }
     const back = (row: LogRow): LogRow =>

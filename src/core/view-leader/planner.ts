@@ -34,15 +34,15 @@ import {
 const SHARE_EVERY_MS = 10_000;
 const WEIGH_EVERY_MS = 60_000;
 /**
- * A learner with a full disk drops its copy once the logs' current size falls below this fraction
- * of what it stores.
+ * A learner with a full disk cannot apply deletes. It discards its outdated copy once the live data
+ * of its logs is smaller than this fraction of the bytes that it stores.
  */
 const SHRUNK_PART = 0.9;
 
 const CHECK_SPACE_MS = 2000;
 /**
- * A placement that did not fit on the disks is planned again once the missing space falls below
- * this fraction of what was missing then.
+ * If a placement did not fit on the disks, it is planned again once the shortage of space has
+ * shrunk below this fraction of the original shortage.
  */
 const SHORTFALL_SHARE = 0.9;
 /**
@@ -137,9 +137,9 @@ export class Planner implements Planning {
   };
 
   /**
-   * Plans after the drain of a server was undone. Returns to the newest former placement that has
-   * exactly the current servers. The one from before the running rebalance is in the view, so it
-   * survives a failover of the view leader.
+   * Moves data back after an operator has undone a drain, by restoring the newest earlier placement
+   * that used exactly the current servers. The placement from before the running rebalance is
+   * stored in the view, so this also works after a failover of the view leader.
    */
   planReturn(): void {
     const { draft, homes } = this;
@@ -164,8 +164,8 @@ export class Planner implements Planning {
     const { table, lacking } = disks.fit(wanted, servers, volumes);
     const holders = new Set(table.flat());
     for (const { ordinal } of servers) holders.delete(ordinal);
-    // Also refuses if a departing server would keep data. Counting the replicas that lack space
-    // would miss that, because fewer servers need fewer replicas.
+    // Also refuses if data would have to stay on a departing server. The count of replicas that do
+    // not fit can hide this case, because a smaller cluster may want fewer replicas in total.
     const isStuck = draft.candidates().some(({ ordinal }) => holders.has(ordinal));
     if (!isStuck && lacking.replicas <= (this.partial?.planned.lacking.replicas ?? 0)) return null;
     return unchanged('NO_SPACE', shortageText(lacking, volumes));
@@ -203,8 +203,8 @@ export class Planner implements Planning {
   }
 
   /**
-   * Cancels the copies that a rebalance is making on a server. A new placement alone would not,
-   * because a log that must be split first keeps its learners until they are in sync.
+   * Stops the rebalance from copying data to this server. Planning again is not enough: a log that
+   * waits to be split keeps copying to its current learners until they are in sync.
    */
   private cancelCopies(server: Ordinal): void {
     const { draft } = this;
@@ -216,7 +216,7 @@ export class Planner implements Planning {
     }
   }
 
-  /** Makes the placement for the current servers the target, as far as it fits on the disks. */
+  /** Computes a placement for the current servers, and starts the moves that fit on the disks. */
   private adopt(previous?: PlacementTable): void {
     this.dueMs = Infinity;
     this.loadsChanged = false;
@@ -242,14 +242,14 @@ export class Planner implements Planning {
   }
 
   /**
-   * Moves primaries according to the servers' loads, but only if that moves no data. Waits until no
-   * other change runs, because splitting a log aborts the copies of it that are in progress.
+   * Hands the primary role from busy servers to other replicas, but only if no data must move. This
+   * may split logs, which aborts copies in progress, so it waits until no rebalance runs.
    */
   private shareLoad(now: number): void {
     const { draft } = this;
     if (!draft.isFounded || this.change.runs || this.isWaiting || now < this.shareDueMs) return;
     // Moving primaries splits logs, and a server that is marked as slow would have to copy the new
-    // logs again. So nothing moves while there is one.
+    // logs again. So no primary moves while any server is slow.
     if (draft.members().some((member) => slownessOf(member) !== undefined)) return;
     this.loadsChanged = false;
     this.shareDueMs = now + SHARE_EVERY_MS;
@@ -261,10 +261,9 @@ export class Planner implements Planning {
   }
 
   /**
-   * True if a server with a full disk is only a learner, and stores records that were deleted
-   * since. It has no space to follow the log up to these deletes. So the next placement leaves it
-   * out: it deletes its copy once no replica needs it (M2), and gets buckets again when it has free
-   * space.
+   * True if a learner's disk is full of records that clients have since deleted. The learner is
+   * stuck, because it needs free space to catch up with those deletes. So the next placement omits
+   * this server, which then discards its copy (M2), and gets buckets again once it has space.
    */
   private hasMissedDeletes(server: Ordinal): boolean {
     const { draft } = this;

@@ -76,9 +76,11 @@ function replacedWriters(account: Account): string[] {
     if (stageOf(member) !== 'replaced' || missing.includes(member)) return [];
     const hasSuccessor = members.some((one) => isSuccessor(one, member) && isUp(one.ordinal));
     if (observed.isUnreachable(ordinal)) return [];
-    const what = `causal namespaces keep their tombstones, because server ${ordinal} may return`;
+    const what =
+      'causal namespaces cannot free the space of deleted keys (tombstones), because ' +
+      `server ${ordinal} is down and may return`;
     const start = hasSuccessor
-      ? 'another server has its address; if its disk is intact, start a server with that'
+      ? 'a new server now uses its address; if its data directory is intact, start a server on it'
       : howToStart(member.launch);
     return sentence(what, start, howToRemove(account, member));
   });
@@ -105,7 +107,9 @@ function howToRemove({ observed }: Account, { id, ordinal }: Member): string {
   if (observed.isLive(ordinal)) return '';
   const removal = observed.tryRemoval(id);
   if (!removal.ok) {
-    return removal.code === 'DATA_LOSS' ? 'to remove it instead needs --accept-data-loss' : '';
+    return removal.code === 'DATA_LOSS'
+      ? 'removing it instead can lose data, and needs --accept-data-loss'
+      : '';
   }
   const remove = `kvs-client server remove ${ordinal}`;
   const effect = removal.mayHaveCausalWrites
@@ -153,7 +157,7 @@ function smallShards({ view, observed }: Account): string {
   const who = small.length > 1 ? `shards ${numbers} each have` : `shard ${numbers} has`;
   const effect =
     least === 1
-      ? 'one server: its failure stops its shard, and its disk has the only copy'
+      ? 'one server: if that fails, the shard is unavailable, and no other copy exists'
       : `${least} servers: the failure of one stops the writes of its shard ${waitText(observed)}`;
   const fewer = commandText('kvs-client settings set', `min-in-sync=${least - 1}`);
   return sentence(
@@ -219,7 +223,9 @@ function comparisons({ view, observed, isUp }: Account): string[] {
     });
     const away = mates.filter((mate) => !isUp(mate) && !isGivenUp(view, mate));
     if (away.length === 0 || !isUp(server)) return [];
-    const what = `server ${server} started again, and waits to compare its log with others`;
+    const what =
+      `server ${server} started again, and cannot serve until it has checked with other ` +
+      'replicas that it lacks no writes';
     return `${what}: start ${listed(away)}`;
   });
 }

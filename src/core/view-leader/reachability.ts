@@ -255,8 +255,8 @@ export class Reachability {
     if (now - contact.noticeMs < NOTICE_MS) return '';
     contact.noticeMs = now;
     return (
-      `the view leader cannot connect to this server at ${address} (${contact.why}): it is given ` +
-      `no data, and other servers take over what they have copies of; ` +
+      `the view leader cannot connect to this server at ${address} (${contact.why}), so this ` +
+      'server is given no data, and other replicas take over its keys where they can; ' +
       (contact.hasBadCertificate ? RENEW : REMEDY)
     );
   }
@@ -282,10 +282,10 @@ export class Reachability {
         only > 0 ? `, which has the only in-sync copy of ${only} of ${draft.buckets} buckets` : '';
       if (!this.unreachable.has(ordinal)) {
         const what = `the view leader cannot connect to ${who} at ${address} (${why})${alone}`;
-        return `${what}; it is kept, since other servers may reach it; ${remedy}`;
+        return `${what}; the server stays in use, since other servers may reach it; ${remedy}`;
       }
       const what = `${who} sends heartbeats, but cannot be reached at ${address} (${why})${alone}`;
-      return `${what}; it is given no data until it can; ${remedy}`;
+      return `${what}; it is given no data until it is reachable; ${remedy}`;
     });
     const links = this.brokenLinks(now)
       .pairs()
@@ -375,7 +375,8 @@ export class Reachability {
 }
 
 const RENEW =
-  'renew its certificate (`kvs-client cert create-node --force --certs-dir DIR`) and copy it there';
+  'renew its certificate (`kvs-client cert create-node --force --certs-dir DIR`) and copy the ' +
+  'new files to the server';
 const REMEDY = 'check its --advertise and --listen, and firewalls';
 
 function pauseOf({ isReached, failingMs, silenceMs, endedMs }: Contact, calmMs: number): number {

@@ -1,4 +1,4 @@
-import { BUILD, type Build, buildText, FIRST_PROTOCOL, protocolProblem } from '../common/build.js';
+import { BUILD, type Build, FIRST_PROTOCOL, protocolProblem } from '../common/build.js';
 import type { Epoch, Ordinal } from '../common/ids.js';
 import { BOOT_PREFIX, type FailureDomains } from '../view/failure-domains.js';
 import type { Launch } from '../view/launch.js';
@@ -78,22 +78,23 @@ export function refusalOf(
     return cannot(
       'FOREIGN_CLUSTER',
       `this server belongs to cluster ${request.clusterId}, the view leader to ${clusterId}; ` +
-        'its data is kept; name the view leader of its own cluster; if this one has lost its ' +
-        'disk and founded a second cluster, start it with --recover and another data directory',
+        "the server's data is kept; correct its --leader; or, if the view leader has lost its " +
+        'disk, restart the view leader with --recover and an empty data directory',
     );
   }
   if (request.epoch > epoch) {
     return cannot(
       'LEADER_IS_BEHIND',
-      `this server knows epoch ${request.epoch}, the view leader only ${epoch}: the view ` +
-        "leader's data directory is an old copy; start the view leader with the newest one",
+      "the view leader's data directory is an old copy: its cluster configuration has epoch " +
+        `${epoch}, but this server has ${request.epoch}; start the view leader with its newest ` +
+        'data directory',
     );
   }
   if (known === undefined && candidates(Array.from(members.values())).length >= LIMITS.servers) {
     return cannot(
       'TOO_MANY_SERVERS',
       `the cluster has ${LIMITS.servers} servers, which is the limit; nothing was changed; ` +
-        'remove those that are gone, then start this one again',
+        'remove unused servers (`kvs-client server remove SERVER`), then start this one again',
     );
   }
   const isForgotten = !known && request.clusterId !== '' && mayHaveForgotten({ members });
@@ -108,10 +109,10 @@ export function refusalOf(
   if (known !== undefined && known.incarnation > request.incarnation) {
     return cannot(
       STALE,
-      `server ${known.ordinal} already started ${known.incarnation} times, this is start ` +
-        `${request.incarnation}: another copy of its data directory was started; keep both, ` +
-        'because either may have writes that no other server has, and run only the newer one; ' +
-        `if that is this one, start it again until start ${known.incarnation} is accepted`,
+      `another copy of this data directory has run as server ${known.ordinal} (it counts ` +
+        `${known.incarnation} starts, this copy ${request.incarnation}); keep both, because ` +
+        'either may have writes that no other server has, and run only the newer one; to use ' +
+        `this copy, restart this server until it counts ${known.incarnation} starts`,
     );
   }
   return null;
@@ -119,8 +120,8 @@ export function refusalOf(
 
 /** Refusal of a server that lacks the active protocol version (C1); null if it has that. */
 export function buildRefusal({ build }: Registrant, protocol: number): RegisterAnswer | null {
-  const cluster = `the cluster, whose view leader is ${buildText(BUILD)},`;
-  const problem = protocolProblem(cluster, protocol, build ?? UNSTATED);
+  const cluster = `the cluster (kvs ${BUILD.name})`;
+  const problem = protocolProblem(cluster, protocol, build ?? UNSTATED, 'this server');
   return problem && cannot(problem.code, problem.text);
 }
 

@@ -11,8 +11,8 @@ type Part = Pick<LogRow, 'buckets' | 'target'>;
 /**
  * Keeps one log for all buckets that the same servers hold (see `view/log-layout.ts`). A log whose
  * buckets are to go to different servers is split before they move. Logs that are on the same
- * servers are merged. Both take one view, which gives the buckets to new logs and names the former
- * ones (`LogRow.ending`). The replicas do the rest without the view leader (V3).
+ * servers are merged. A split or merge is a single view change, which assigns the buckets to new
+ * logs and lists the old logs in `LogRow.ending`. The replicas finish it on their own (V3).
  */
 export class Regrouping {
   /**
@@ -76,9 +76,9 @@ export class Regrouping {
       const waits = this.isRepairing(row) && this.awaitHealthyLearner(row);
       if (!waits) parting.push(row);
     }
-    // Logs with the same replicas are split in one step, which one server must complete for all of
-    // them. Logs whose primary is down are split separately, because after a data loss their best
-    // copies may be on different servers (D6).
+    // Logs with the same replicas are split together, so one server needs copies of all of them to
+    // finish the split. Logs whose primary is down are split one by one, because after a data loss
+    // their best copies may be on different servers (D6).
     const groups = groupsOf(parting, ({ log, replicas }) => {
       return this.draft.isUp(replicas[0] ?? 0) ? setOf(replicas) : `log ${log}`;
     });
@@ -117,9 +117,9 @@ export class Regrouping {
   }
 
   /**
-   * Returns true if the log's split should wait for a healthy learner. Slow learners may never be
-   * admitted, so if it has only those, this adds a healthy server from the placement; they keep
-   * their copies until it is in sync. Returns false if there is no such server.
+   * Returns true if the log's split should wait until a healthy learner is in sync. If the log has
+   * only slow learners, which may never catch up, first adds a healthy server from the placement as
+   * another learner. Returns false if there is no such server.
    */
   private awaitHealthyLearner(row: LogRow): boolean {
     const { draft, table } = this;
@@ -143,8 +143,8 @@ export class Regrouping {
 
   /** Merges logs that are on the same servers. Call when no replica is missing. */
   join(): void {
-    // Merges nothing while a split is pending, which would lose its plan. That can happen with no
-    // replica missing, because a slow learner does not count as missing.
+    // Merges nothing while a split is pending, because `table`, the plan for the split, is cleared
+    // below. The caller's check for missing replicas is not enough, as it ignores slow learners.
     if (this.draft.rows().some((row) => row.ending !== null || this.parts(row))) return;
     this.table = [];
     const groups = groupsOf(this.draft.rows(), (row) => this.placeOf(row, row));

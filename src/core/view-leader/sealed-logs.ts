@@ -115,5 +115,5 @@ export function standInAdvice(rows: readonly LogRow[], isUp: (server: Ordinal) =
   const servers = Array.from(new Set(sealed.flatMap(awayIn))).toSorted((a, b) => a - b);
   const who = `server${servers.length > 1 ? 's' : ''} ${servers.join(', ')}`;
   const what = `${bucketsIn(sealed)} buckets were stopped cleanly`;
-  return `${what}, so it is enough to start ${who}, unless a write is missing there`;
+  return `${what}, so it is enough to start ${who}, provided that the copies there are complete`;
 }

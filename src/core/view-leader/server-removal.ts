@@ -192,8 +192,8 @@ export class ServerRemoval {
     if (stranded > 0 && !acceptLoss) {
       return cannot(
         'DATA_LOSS',
-        `${stranded} buckets would keep only one copy, on a server that is down and could ` +
-          'not verify that copy when it restarts; nothing was changed; start the missing ' +
+        `the removal would leave ${stranded} buckets with one copy, on a server that is down, ` +
+          'and nothing to check that copy against; nothing was changed; start the missing ' +
           `servers first; or, if server ${ordinal} is gone for good, use --accept-data-loss`,
       );
     }
@@ -253,7 +253,7 @@ export class ServerRemoval {
     }
     // Meanwhile the server may have returned and taken writes, without the view leader (V3).
     if (this.leader.hasJustResumed()) {
-      const what = 'the view leader was stalled, so its reports of the servers may be old';
+      const what = 'the view leader was just stalled, so it may not know which servers are running';
       return cannot('NOT_YET_KNOWN', `${what}; nothing was changed; try again in a few seconds`);
     }
     const newest = Math.max(...only.map(({ epoch }) => epoch));

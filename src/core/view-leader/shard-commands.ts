@@ -68,7 +68,7 @@ export class ShardCommands {
     const left = this.sizes()[member.shard - 1] ?? Infinity;
     const least = serversForWrites(this.draft);
     if (left <= least) {
-      const kept = `${left - 1} of the ${least} servers that it needs`;
+      const kept = `only ${left - 1} of the ${least} servers that it needs; add a server first`;
       const why = `shard ${member.shard} would keep ${kept}`;
       return cannot('TOO_FEW_SERVERS', `server ${member.ordinal} cannot leave its shard: ${why}`);
     }

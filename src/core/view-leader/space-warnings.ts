@@ -143,7 +143,7 @@ function earlyDisks(
     const what =
       displacedBytes === undefined
         ? `the disk of server ${ordinal} fills much sooner than the others: it is ` +
-          `${percent(fullness)} full, and they are ${percent(usual)}`
+          `${percent(fullness)} full, and the others about ${percent(usual)}`
         : `server ${ordinal} has no space for its share: ${sizeText(displacedBytes)} are on ` +
           'other servers instead';
     // With no more servers than replicas, each holds everything, whatever its weight.
@@ -172,8 +172,9 @@ function heavyBuckets(draft: NextView, { census, bytesOf }: DiskBudget): string[
         const bytes = bytesOf(bucket);
         const size = `${percent(bytes / allBytes)} of the data (${sizeText(bytes)})`;
         return (
-          `bucket ${bucket} holds ${size}, and cannot be split, so more servers do not relieve ` +
-          'it; spread its keys over more hash tags; `kvs-client locate KEY` shows their bucket'
+          `bucket ${bucket} holds ${size}, and cannot be split, so adding servers does not ` +
+          'help; keys with the same hash tag share a bucket, so use more distinct tags; ' +
+          '`kvs-client locate KEY` shows the bucket of a key'
         );
       });
   });

@@ -301,7 +301,10 @@ function shareWarning({ resource, user, percent }: Usage, where: string): string
   const who = user === '' ? 'clients use' : `user ${user} uses`;
   const whole = user === '' ? 'the' : 'its share of the';
   const what = `${percent} % of ${whole} ${resource} on ${where}`;
-  return `${who} ${what}; at 100 % more are refused: see "Shared resources" in docs/limits.md`;
+  return (
+    `${who} ${what}; at 100 %, requests that need more are refused: see "Shared ` +
+    'resources" in docs/limits.md'
+  );
 }
 
 /** Names the live servers that keep a copy for its lost keys (M2), each with its warning. */
@@ -310,9 +313,9 @@ function keptCopies({ reports, isLive }: StatusInputs): [Ordinal, string][] {
     .filter(([server, { keptForDamage }]) => keptForDamage.length > 0 && isLive(server))
     .map(([server]) => [
       server,
-      `server ${server} keeps a former copy, which may have the last intact records of lost ` +
-        'keys, until these are written or deleted, or their ordered namespace is restored; ' +
-        'the logs of the replicas name them',
+      `server ${server} keeps a former copy of moved data, because some keys are damaged on the ` +
+        'current replicas, whose log output lists them; to release the copy, overwrite or ' +
+        'delete those keys, or restore their ordered namespace',
     ]);
 }
 
@@ -324,9 +327,9 @@ function storageWarnings(view: View, { reports }: StatusInputs): string[] {
       const where = `records of bucket ${bucket} on server ${server} are damaged`;
       const alone = (view.rows[bucket]?.replicas.length ?? 0) < 2;
       const next = alone
-        ? 'it has the only in-sync copy'
-        : 'it requests them from the other replicas';
-      return `${where}: ${next}; its log names the keys that are lost`;
+        ? 'the server has the only in-sync copy'
+        : 'the server is fetching them from the other replicas';
+      return `${where}: ${next}; its log output lists any keys that are lost`;
     }),
     ...differences.map(({ bucket, sequence, server: other }) => {
       const who = `server ${other} and its primary, server ${server}`;
@@ -448,7 +451,8 @@ function obstacle(account: Account, { waiting, change, reports, space }: StatusI
   }
   if (view.change.phase === ChangePhase.Prime) {
     const who = Array.from(change.uncounted(reports));
-    if (who.length > 0) return `servers have not yet counted what to send: ${who.join(', ')}`;
+    if (who.length > 0)
+      return `servers have not yet counted the data that they must move: ${who.join(', ')}`;
   }
   if (down !== '') return down;
   const slow = learning.flatMap((row) =>

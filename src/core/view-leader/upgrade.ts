@@ -60,7 +60,7 @@ export function finalize(draft: NextView, leaders: readonly LeaderBuild[]): Fina
   if (lacking.length > 0) {
     const more = lacking.length > NAMED ? `, and ${lacking.length - NAMED} more` : '';
     const named = lacking.slice(0, NAMED).join(', ') + more;
-    const what = `not all processes have protocol version ${protocol}: ${named}`;
+    const what = `some processes lack protocol version ${protocol}; upgrade them first: ${named}`;
     return unchanged('UPGRADE_INCOMPLETE', what);
   }
   const reason = `the upgrade is finalized: protocol version ${protocol} is active`;

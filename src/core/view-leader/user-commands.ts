@@ -89,7 +89,8 @@ export class UserCommands {
     const space = namespaceNamed(this.draft, namespace);
     if (space === undefined) return unchanged('NOT_FOUND', `there is no namespace ${namespace}`);
     if (space.history === undefined) {
-      return unchanged('INVALID', `namespace ${namespace} is not ordered`);
+      const why = 'a user can be bound only to one that was created with --kind ordered';
+      return unchanged('INVALID', `namespace ${namespace} is not ordered, and ${why}`);
     }
     return this.change({ ...user, bound: namespace }, `${name} is bound to namespace ${namespace}`);
   }

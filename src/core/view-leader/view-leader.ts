@@ -81,11 +81,11 @@ export interface LeaderSettings extends DetectorSettings, FloorSettings {
   readonly parameters: ViewParameters;
   /** Servers that join within this time of each other cause one rebalance, ms (V6). */
   readonly joinWindowMs: number;
-  /** Admissions of caught-up learners within this time are published in one view, ms (V6). */
+  /** Learners that catch up within this time of each other become replicas in one view, ms (V6). */
   readonly handoverWindowMs: number;
   /**
-   * Time after the start before a new cluster is created, ms, so that servers of an existing one
-   * can object: see `FoundingGuard`. Default: 0.
+   * How long a view leader with no stored view waits before it creates a new cluster, ms, in case
+   * servers of an existing cluster register: see `FoundingGuard`. Default: 0.
    */
   readonly foundingDelayMs?: number;
 }
@@ -123,8 +123,8 @@ export class ViewLeader {
   private readonly hungUp = new Set<Ordinal>();
   private readonly leaving = new Set<Ordinal>();
   /**
-   * Servers that are to become the only replica of a log because a link is cut. That waits for
-   * their next heartbeat, which proves that they are alive.
+   * Servers that will become the only replica of a log, because their network link to the other
+   * replica is cut. The change waits for the server's next heartbeat, as proof that it is alive.
    */
   private readonly remaining = new Set<Ordinal>();
   /** Delta from the previous view to the present one. */
@@ -135,13 +135,13 @@ export class ViewLeader {
   private readonly change: RebalanceProgress;
   private readonly planner: Planner;
   /**
-   * Servers that should be the primary of no log, because they cannot reach another primary, which
-   * transactions need.
+   * Servers that should not be primaries for now, because they cannot reach some other primary.
+   * Transactions need all primaries to reach each other.
    */
   private followers = new Set<Ordinal>();
   /**
-   * Change counter of the next view (`draft`) when `settle` last found nothing to do. It skips its
-   * work until that changes.
+   * The value of `draft.revision` when `settle` last found nothing to do. `settle` returns early
+   * while `draft.revision` still has this value.
    */
   private settledAt = -1;
   private readonly reachability: Reachability;
@@ -282,9 +282,9 @@ export class ViewLeader {
     // The server has restarted, so its last heartbeat and any proposals to admit it as a replica
     // are discarded.
     if (known?.incarnation !== incarnation || this.starts.get(ordinal) !== request.start) {
-      // A server that starts from an old copy of its disk repeats its count of starts, so its entry
-      // in the view is unchanged. It is written anyway, so that the answer waits for the next view,
-      // which may admit this server to a replica set.
+      // A server that starts from an old copy of its disk reuses an `incarnation`, so its entry in
+      // the view would not change. Rewriting the entry makes the registration wait for the pending
+      // view, which may list this server as an in-sync replica.
       if (
         known?.incarnation === incarnation &&
         this.starts.has(ordinal) &&
@@ -315,8 +315,8 @@ export class ViewLeader {
   }
 
   /**
-   * Call while a registration waits for the view store. It counts as a heartbeat, because the
-   * server sends none yet.
+   * Call while a registration waits for the view store. The call counts as a heartbeat, because
+   * a server sends no heartbeats until it is registered.
    */
   onWaiting(server: Ordinal, now: number): void {
     if (this.draft.isUp(server)) this.detector.heard(server, now);
@@ -334,15 +334,15 @@ export class ViewLeader {
    */
   onStreamEnded(server: Ordinal, now: number): void {
     this.hungUp.add(server);
-    // A refused connection will count as a crash, unless connections already failed while the
-    // server still sent heartbeats.
+    // If the server now refuses a connection, it counts as crashed. That does not apply if it was
+    // already unreachable while it still sent heartbeats.
     if (!this.reachability.isFailing(server, now)) this.deaths.suspect(server, true, now);
   }
 
   /**
    * Call with the result of an attempt to connect to a server. `why` is the error, or ''. Then call
-   * `flush` soon. After a refused connection, also call `tick` once `TOGETHER_MS` have passed, in
-   * which servers that crashed together are collected.
+   * `flush` soon. After a refused connection, also call `tick` after `TOGETHER_MS`. That delay lets
+   * servers that crashed together be marked as down together.
    */
   onTriedToConnect(
     to: Ordinal,
@@ -358,7 +358,7 @@ export class ViewLeader {
     if (held && why === '') this.onPaceReport({ ...held, reached: [...held.reached, to] }, now);
   }
 
-  /** Returns the random id of the server's current process, if that sends heartbeats. */
+  /** Returns the random id of the server's process; undefined if it is not sending heartbeats. */
   heardStart(server: Ordinal, now: number): number | undefined {
     const isHeard = !this.hungUp.has(server) && this.reachability.isAlive(server, now);
     return isHeard ? this.starts.get(server) : undefined;
@@ -403,8 +403,8 @@ export class ViewLeader {
   }
 
   /**
-   * How long the next tick may be delayed while idle, ms. Only a single server, which cannot fail
-   * over, allows a delay.
+   * How long the next tick may be delayed while idle, ms. It is 0 unless the cluster has only one
+   * server, where no failover could be delayed.
    */
   get restMs(): number {
     return this.draft.view.members.size === 1 ? this.settings.downAfterMs / 4 : 0;
@@ -550,8 +550,8 @@ export class ViewLeader {
     if (this.draft.noteBusy(from, beat.isBusy)) this.planner.loadsChanged = true;
     const notice = this.reachability.notice(member, now);
     if (notice !== '') outbox.send(from, { type: 'notice', message: notice });
-    // Down replicas stay in a set while its last live one, having restarted, still compares its
-    // log. This heartbeat may report that it has finished, so try again to remove them.
+    // Down replicas are not removed while the only live replica is still verifying its log after a
+    // restart. This heartbeat may report that the check is done, so try the removal again.
     const isNews = before?.epoch !== beat.epoch;
     if (this.isSettling) this.takeOutDown();
     else if (isNews || before.unverified.length !== beat.unverified.length) this.takeOutDown(from);
@@ -580,8 +580,8 @@ export class ViewLeader {
 
   private onReconfigure(from: Ordinal, request: Reconfigure, now: number): void {
     const { log, bucketEpoch, admit } = request;
-    // A request for a log proves that the split or merge that created it is complete. From a former
-    // log, only a request to evict a replica is accepted.
+    // A request about a log proves that the split or merge that created the log is complete. For a
+    // log that is being replaced, only a request to evict a replica is accepted.
     this.draft.begin(log);
     const ending = request.evict === NOBODY ? [] : this.draft.rows();
     const row = this.draft.row(log) ?? ending.find((one) => follows(one, log));
@@ -601,8 +601,8 @@ export class ViewLeader {
       (admit !== NOBODY && !(isLearner(row) && isHere(admit)));
     // No answer is needed: the sender will receive the view that made the request stale.
     if (stale) return;
-    // Admissions are normally batched. This one is published at once if the log has too few healthy
-    // replicas, because writes wait for it.
+    // New replicas are normally collected into one view. If the log has too few healthy replicas,
+    // its writes are blocked, so the view is published at once.
     const isUrgent = row.replicas.filter(this.slow.isFit).length < row.floor;
     const dueMs = isUrgent ? now : now + this.settings.handoverWindowMs;
     if (request.evict !== NOBODY) {
@@ -633,10 +633,10 @@ export class ViewLeader {
   }
 
   /**
-   * Guards a change that would leave a log with only one replica, whose disk must then have every
-   * committed entry. After a restart, that replica must have compared its log with the others, as
-   * its disk may be an old copy. It must also have reported the view in which the others are down,
-   * which proves that it outlived them and did not crash with them.
+   * Lets a log shrink to one replica only if that server surely has every committed entry. If the
+   * server has restarted, it must have compared its log with the other replicas, as its disk may be
+   * an old copy. It must also have confirmed the view that marks the others as down, which proves
+   * that it did not crash with them.
    */
   private shrunk(row: LogRow, change: RowChange | null): RowChange | null {
     const { draft, reports } = this;
@@ -648,9 +648,9 @@ export class ViewLeader {
   }
 
   /**
-   * Makes a restarted server the only replica of a log whose other replicas stay down. It cannot
-   * compare its log with theirs, so this needs a live learner that followed the same primary: see
-   * `LogCheck`.
+   * Makes a restarted server the only replica of a log whose other replicas stay down. The server
+   * must check that it lacks no entries, and cannot ask those replicas. So this requires a live
+   * learner that followed the same primary, to check against instead: see `LogCheck`.
    */
   private recoverWithLearner(log: LogId, server: Ordinal, now: number): void {
     const { draft, reports } = this;
@@ -786,8 +786,8 @@ export class ViewLeader {
 
   /**
    * Removes one of two replicas that cannot reach each other. If only one replica would remain,
-   * this waits for its next heartbeat (`heard` is the sender). It may have crashed since the last
-   * one, and the removed replica may delete its copy (D2).
+   * waits for a fresh heartbeat from that survivor (`heard` is the sender). Otherwise the survivor
+   * might already have crashed while the removed replica deletes the only other copy (D2).
    */
   private settleLinks(now: number, heard = NOBODY): void {
     const broken = this.reachability.brokenLinks(now);
@@ -862,8 +862,8 @@ export class ViewLeader {
   }
 
   /**
-   * Removes down servers from the replica sets, invalidates proposals to admit down learners, and
-   * starts to replace missing replicas.
+   * Removes down servers from the replica sets, cancels pending requests to make down learners
+   * replicas, and starts to replace missing replicas.
    */
   private settleRows(): void {
     this.takeOutDown();
@@ -924,8 +924,8 @@ export class ViewLeader {
     const report = this.reports.get(server);
     if (report === undefined || draft.view.logs.get(row.log) !== row) return false;
     if (report.epoch < draft.epochOf(row.log)) return false;
-    // The replica also leaves if it keeps its copy only because the others have lost records. The
-    // move could otherwise never finish (M1).
+    // A server that keeps its copy only as a backup for records that are damaged on the other
+    // replicas may leave the set, too. Otherwise the move could never finish (M1).
     return !report.unreleased.includes(row.log) || report.keptForDamage.includes(row.log);
   }
 

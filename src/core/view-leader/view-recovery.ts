@@ -47,13 +47,21 @@ export class ViewRecovery {
   offer({ id, clusterId, view }: Offer): string {
     const known = this.newest?.clusterId ?? '';
     if (clusterId === '')
-      return 'a new server can join only after the view leader has recovered the cluster view';
+      return "a new server cannot join while the view leader rebuilds the cluster's configuration";
     if (known !== '' && clusterId !== known) {
       return `this server belongs to cluster ${clusterId}, but the other servers to ${known}`;
     }
     if (view === null || view.rows.length === 0)
-      return 'this server has no stored cluster view, so it cannot help the view leader to recover';
-    const problem = protocolProblem('its view', protocolOf(view), BUILD);
+      return (
+        "this server has no copy of the cluster's configuration, which the view leader is " +
+        'rebuilding from the servers'
+      );
+    const problem = protocolProblem(
+      "this server's cluster",
+      protocolOf(view),
+      BUILD,
+      'the view leader',
+    );
     if (problem !== null) return problem.text;
     this.heard.add(id);
     if (view.epoch <= (this.newest?.epoch ?? -1)) return '';

@@ -3,8 +3,8 @@ import { NOBODY, type Ordinal } from '../common/ids.js';
 import { type LogRow, learnersOf } from './view.js';
 
 /**
- * The view's entry for a log after a change. `sets` is true if the log needs a new epoch, which
- * invalidates its primary's pending proposals.
+ * The view's entry for a log after a change. `sets` is true if the log needs a new epoch. The view
+ * leader then ignores the primary's earlier requests to add or remove a replica.
  */
 export interface RowChange {
   readonly replicas: readonly Ordinal[];
@@ -19,8 +19,8 @@ export interface RowChange {
 }
 
 /**
- * Once the other replicas have been down for this time, ms, a restarted server may compare its log
- * with a learner instead.
+ * A restarted server checks with the other replicas that its log lacks no entries. Once they have
+ * been down for this time, ms, it may check with a learner instead.
  */
 export const ABSENT_MS = 10_000;
 
@@ -37,9 +37,9 @@ export function withoutDown(row: LogRow, isUp: IsUp): RowChange | null {
 }
 
 /**
- * Prevents a restarted replica that has not yet compared its log with the others from becoming the
- * only one, because its disk may be an old copy. One that has (`isVerified`) stays instead; without
- * one, the set is unchanged.
+ * Prevents `change` from leaving an unverified server as the only replica. After a restart, a
+ * server's disk may be an old copy until its log was compared with the others (`isVerified`). Keeps
+ * a verified replica instead, or returns null (no change) if there is none.
  */
 export function withVerified(
   row: LogRow,
@@ -64,8 +64,8 @@ export function withoutEvicted(row: LogRow, evict: Ordinal, admit: Ordinal): Row
 }
 
 /**
- * True when a server that is up could take a copy in place of `server`. If all of them already hold
- * its buckets, replacing it gains nothing, so the cluster waits for it to return.
+ * True when a server that is up could take a copy in place of `server`. If every live server
+ * already holds its buckets, nothing can be gained, so the cluster waits for `server` to return.
  */
 export function isReplaceable(
   rows: Iterable<Pick<LogRow, 'target'>>,
@@ -81,14 +81,14 @@ export function isReplaceable(
   return !isWanted;
 }
 
-/** True if `server` is a learner of this log, so a proposal to admit it may be in flight. */
+/** True if `server` is a learner of this log, so the primary may ask to make it a replica. */
 export function learns(row: LogRow, server: Ordinal): boolean {
   return learnersOf(row).includes(server);
 }
 
 /**
- * Assigns a log to other servers (its target). The target from before the rebalance is kept, so
- * that it can be cancelled.
+ * Assigns a log to other servers (its target). Remembers the previous target, so that the
+ * rebalance can be cancelled.
  */
 export function withTarget(row: LogRow, target: readonly Ordinal[]): RowChange | null {
   if (equal(row.target, target)) return null;
@@ -98,9 +98,9 @@ export function withTarget(row: LogRow, target: readonly Ordinal[]): RowChange |
 }
 
 /**
- * Returns the servers to which a cancellation takes a log back, when it gets a new target. If its
- * previous move is complete, those are its current target, because the earlier servers delete their
- * copies (M2), and would need space to take them back (M4).
+ * For a log that gets a new `target`, returns the servers to go back to if the rebalance is
+ * cancelled. A move that has already finished is not undone, because the servers that the log left
+ * delete their copies (M2), and may lack the space to take them back (M4).
  */
 export function formerTarget(row: LogRow, target: readonly Ordinal[]): readonly Ordinal[] {
   const hasArrived = learnersOf(row).length === 0;
@@ -109,10 +109,10 @@ export function formerTarget(row: LogRow, target: readonly Ordinal[]): readonly 
 }
 
 /**
- * Admits a learner that has caught up to the replica set. Replicas outside the target leave in the
- * same change, provided that the set stays as large as the target and as writes need (D2). Those
- * that share failure domains with the new replicas leave first, so that a move does not concentrate
- * the copies in one domain (H3).
+ * Adds a caught-up learner to the in-sync replicas. Replicas that are not in the target are removed
+ * in the same change, as long as enough remain for the target's size and for writes (D2). Replicas
+ * on the same machine or in the same zone as a remaining one go first, so that the copies stay
+ * spread out (H3).
  */
 export function withAdmitted(
   row: LogRow,

@@ -39,7 +39,7 @@ export function probationMs({ strikes }: Slowness): number {
 /** Names a slow server and the evidence, for people. */
 export function describeSlow({ ordinal, address }: Member, slowness: Slowness): string {
   const { lagMs, othersMs, reporter } = slowness;
-  const evidence = `waited ${lagMs} ms for it, and ${othersMs} ms for the others`;
+  const evidence = `waited ${lagMs} ms for it, and ${othersMs} ms for the other replicas`;
   return `server ${ordinal} (${address}) is slow: server ${reporter} ${evidence}`;
 }
 

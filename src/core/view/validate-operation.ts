@@ -172,7 +172,10 @@ function orderedObjection({
   if (ordered === null)
     return invalid('the operation on an ordered namespace lacks its field `ordered`');
   if (!isOrdered(key) || key.length !== SPACE_BYTES)
-    return invalid('the operation needs an ordered namespace, but its namespace is not ordered');
+    return invalid(
+      'this operation was sent to a namespace of the wrong kind: it needs an ordered namespace ' +
+        '(`kvs-client namespace create NAME --kind ordered`)',
+    );
   if (
     ordered.type === 'follow' ||
     changesNamespace(ordered) !== (kind === OperationKind.OrderedWrite)
@@ -206,7 +209,8 @@ function orderedObjection({
   for (const step of stepsIn(ordered)) {
     if ((step.type === 'expire' || step.type === 'clear') && !(isSingle && step === success[0])) {
       return invalid(
-        'an expire or a clear must be the only step of its transaction, without conditions',
+        'the transaction combines an `expire` or `clear` step with other steps or conditions; ' +
+          'send that step alone',
       );
     }
     const problem = stepObjection(key, step);
@@ -228,9 +232,9 @@ function sizeObjection(all: readonly Branches[]): { code: Code; detail: string }
     return null;
   }
   const detail =
-    `a transaction can have at most ${setrWrites} conditions, as many steps in each branch, ` +
-    `${nestedTransactions} nested transactions, and ${transactionParts} conditions and ` +
-    'steps in all';
+    `the transaction is too large: it can have at most ${setrWrites} conditions, ${setrWrites} ` +
+    `steps in each branch, ${nestedTransactions} nested transactions, and ${transactionParts} ` +
+    'conditions and steps in all';
   return { code: Code.TooManySteps, detail };
 }
 
@@ -240,7 +244,7 @@ function readObjection(
   options?: ReadOptions,
 ): { code: Code; detail: string } | null {
   if (options?.after === undefined || isInRange(options.after, range)) return null;
-  return invalid('the pagination key `after` must be in the range that is read');
+  return invalid('the pagination key `after` is outside the range of keys that is read');
 }
 
 function stepObjection(space: string, step: KeyStep): { code: Code; detail: string } | null {
@@ -307,19 +311,19 @@ function restoreObjection(part: RestorePart): { code: Code; detail: string } | n
   const { oldest, keys, changes, leases, isLast } = part;
   if ((isLast || part.backup === 0) && keys.length + changes.length + leases.length > 0) {
     return invalid(
-      'the last request of a restore, or one without a backup id, must have no keys, ' +
-        'changes or leases',
+      'this restore request carries keys, changes or leases, but it lacks a backup id or is ' +
+        'marked as the last one; send the data in earlier requests, with the backup id',
     );
   }
   const isLater = keys.some((one) => one.value === null || one.modified > oldest);
   if (isLater || !arePossible(keys) || repeatKeys(keys)) {
-    return invalid(`the backup has keys that are inconsistent with revision ${oldest}`);
+    return invalid(`the backup is invalid: its keys at revision ${oldest} are inconsistent`);
   }
   for (const { revision, versions, deleted = [] } of changes) {
     const isOwn = versions.length > 0 && versions.every(({ modified }) => modified === revision);
     const fitsRanges = deleted.length === 0 || (areInOrder(deleted) && !repeatKeys(versions));
     if (isOwn && revision > FIRST_REVISION && arePossible(versions) && fitsRanges) continue;
-    return invalid(`the backup has changes that are inconsistent with transaction ${revision}`);
+    return invalid(`the backup is invalid: its changes at revision ${revision} are inconsistent`);
   }
   return leases.map(grantObjection).find((problem) => problem !== null) ?? null;
 }
@@ -403,8 +407,14 @@ function keysObjection(keys: readonly string[]): { code: Code; detail: string } 
 
 function writesObjection(operation: Operation): { code: Code; detail: string } | null {
   const lock = lockOf(operation);
-  if (lock !== null && !(isOrdered(lock.key) && lock.value === null)) {
-    return invalid('a lock must be a key of an ordered namespace');
+  if (lock !== null && !isOrdered(lock.key)) {
+    return invalid(
+      'the write names a lock outside an ordered namespace, where no locks exist; take the lock ' +
+        'in an ordered one (`kvs-client namespace create NAME --kind ordered`)',
+    );
+  }
+  if (lock !== null && lock.value !== null) {
+    return invalid('the multi-key write (setr) gives a value for its lock (IF_HELD); omit it');
   }
   const writes = changesOf(operation);
   if (writes.length === 0) return invalid('a multi-key write (setr) needs at least one key');

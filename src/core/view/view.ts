@@ -13,13 +13,13 @@ export * from './member.js';
 export interface LogRow {
   readonly log: LogId;
   /**
-   * In ascending order, and all in the same block of `bucketCount` buckets (a pool). They never
-   * change: a split or merge creates new logs.
+   * The log's buckets, in ascending order. The list never changes: a split or merge creates new
+   * logs. All are in one pool, which is a block of `bucketCount` consecutive bucket numbers.
    */
   readonly buckets: readonly BucketId[];
   /**
-   * The log's own epoch (bucket epoch): that of the view in which `replicas` last changed, or a
-   * learner was dropped.
+   * The epoch in which this log's `replicas` last changed, or one of its learners was dropped.
+   * Messages call it the bucket epoch.
    */
   readonly epoch: Epoch;
   /** In-sync replicas, primary first. Never empty: if all are down, they stay listed (D6). */
@@ -37,19 +37,19 @@ export interface LogRow {
    */
   readonly founded: Epoch;
   /**
-   * The `target` before the log's last move in the running rebalance, to which a cancellation
-   * returns; empty if it has not moved.
+   * The servers that the log returns to if the running rebalance is cancelled: its previous
+   * `target`. Empty if the rebalance has not moved this log.
    */
   readonly before: readonly Ordinal[];
   /**
-   * After a split or merge, the former logs, which must commit their last entries (End) before this
-   * log starts. Null once the view leader knows that they have. New logs that name the same former
-   * logs have the same replicas and the same epoch.
+   * The old logs that this log replaces after a split or merge. Each must commit a final `End`
+   * entry before this log starts; the field is null once the view leader knows that all have. Logs
+   * that replace the same old logs have the same replicas and the same epoch.
    */
   readonly ending: readonly EndingLog[] | null;
   /**
-   * The log's last position, by which a complete copy is recognised. Present only if its last
-   * replicas were stopped cleanly, and it has not served since.
+   * Identifies the log's last entry, so that a returning server can prove that its copy is
+   * complete. Present only from a clean stop of the log's last replicas until it serves again.
    */
   readonly seal?: Seal | undefined;
 }
@@ -65,11 +65,11 @@ export interface Seal {
    * append them, and is then complete.
    */
   readonly empties: readonly EmptyEntry[];
-  /** The other servers of the last replica set that had several. Only for display. */
+  /** The servers that last held the log together with its remaining replica. Only for display. */
   readonly mates: readonly Ordinal[];
   /**
-   * True once a single replica may be serving the log again, because the view leader gave it the
-   * log or it has restarted. No other copy may then resume the log.
+   * True once one server may be accepting writes for this log again, because that server restarted
+   * or was given the log. Other copies may then be outdated, so they must not take over.
    */
   readonly resumed: boolean;
 }
@@ -92,23 +92,23 @@ export const ChangePhase = { None: 0, Prime: 1, Move: 2, Done: 3 } as const;
 export type ChangePhase = (typeof ChangePhase)[keyof typeof ChangePhase];
 
 /**
- * The running rebalance, or the last one. It is part of the view, so that its counts survive a
- * restart of the view leader (V4). They count only copies that are complete and admitted.
+ * Progress of the running rebalance, or of the last one. It is part of the view, so that it
+ * survives a restart of the view leader (V4). A copy counts as moved only once it is in sync.
  */
 export interface ViewChange {
   /** The epoch in which the rebalance started. */
   readonly number: Epoch;
   /** The epoch in which the rebalance was last planned. */
   readonly planned: Epoch;
-  /** Prime: the servers count what they will send. Move: they send it. Done: all counts match. */
+  /** Prime: the servers count the records to move. Move: they send them. Done: all arrived. */
   readonly phase: ChangePhase;
   /** True if the rebalance is being rolled back: the buckets return to their previous servers. */
   readonly cancelled: boolean;
   readonly replicasPlanned: number;
   readonly replicasMoved: number;
   /**
-   * Fewest replicas that must move to give each server its planned number, for comparison with
-   * `replicasPlanned`.
+   * The theoretical minimum for `replicasPlanned`: the fewest moves that would give each server
+   * its planned number of replicas.
    */
   readonly replicasLeast: number;
   /** Records and bytes that the servers expected to send when the rebalance started. */
@@ -152,8 +152,8 @@ export interface ViewParameters {
   /** How servers are spread over shards: `even` or `seeded`. */
   readonly shardSpread: string;
   /**
-   * A primary's lease lasts `leaseMs`. A new primary waits `graceMs` for the old lease to expire,
-   * which is longer by the bound on clock drift.
+   * A primary's lease lasts `leaseMs`. A new primary waits `graceMs` for the old lease to expire.
+   * `graceMs` is longer than `leaseMs`, to allow for clock drift.
    */
   readonly leaseMs: number;
   readonly graceMs: number;
@@ -172,15 +172,15 @@ export interface ViewParameters {
    */
   readonly defaultMaxBytes?: number;
   /**
-   * New versions, and the revisions of new namespaces, exceed this. A restore or a data loss raises
-   * it, so that none is used twice (B1, D6). It never falls.
+   * Lower bound for new versions of keys, and for revisions of new namespaces. A restore or a data
+   * loss raises the bound, so that no version or revision is used twice (B1, D6). It never falls.
    */
   readonly versionFloor?: number;
   /** Time of the last successful backup, in ms since 1970. */
   readonly backupMs?: number;
   /**
-   * Servers removed up to this epoch need no entry in version vectors any more, because all
-   * replicas have their causal writes (have absorbed them): see `absorption.ts`.
+   * All replicas have received the causal writes of every server that was removed up to this
+   * epoch. Version vectors can therefore omit those servers: see `absorption.ts`.
    */
   readonly absorbedEpoch?: Epoch;
   /** The protocol version that the cluster uses; if absent, the first. */
@@ -284,9 +284,9 @@ export function applyDelta(view: View, delta: ViewDelta): View | null {
 }
 
 /**
- * Drops removed servers from the view once all replicas have their causal writes, except the last
- * `KEPT_REMOVED`. Servers that a log's entry still names stay, and so does the highest server
- * number (ordinal), because new numbers continue from it.
+ * Deletes removed servers from `members` once their causal writes have reached all replicas. Keeps
+ * the `KEPT_REMOVED` most recently removed, any that a log still refers to, and the server with the
+ * highest number (ordinal), because new servers are numbered from there.
  */
 function forgetRemoved({
   members,
@@ -306,7 +306,7 @@ function forgetRemoved({
   }
 }
 
-/** Bounds that describe the removed servers which a view no longer lists. */
+/** A view drops servers that were removed long ago. This is what is still known about them. */
 interface Forgotten {
   /** Every server that the view no longer lists has a lower number (ordinal) than this. */
   readonly highest: Ordinal;
@@ -333,7 +333,7 @@ function forgottenIn({ members }: Pick<View, 'members'>): Forgotten {
   return forgotten.get(members)!;
 }
 
-/** True if the view may lack servers that were removed. */
+/** True if so many servers were removed that the view may have dropped the oldest from its list. */
 export function mayHaveForgotten(view: Pick<View, 'members'>): boolean {
   return forgottenIn(view).before > 0;
 }
@@ -401,7 +401,7 @@ export function primaryOf(view: View, bucket: BucketId): Ordinal | undefined {
   return view.rows[bucket]?.replicas[0];
 }
 
-/** Returns the active protocol version. No process may use what a later one adds (C1). */
+/** Returns the active protocol version. No process may use features of later versions (C1). */
 export function protocolOf({ parameters }: Pick<View, 'parameters'>): number {
   return parameters.protocol ?? FIRST_PROTOCOL;
 }
@@ -415,8 +415,8 @@ export function isGivenUp(view: View, server: Ordinal): boolean {
 }
 
 /**
- * Returns the servers that have not left the cluster. That includes down ones, which may only be
- * partitioned, and still serve.
+ * Returns the servers that have not left the cluster. Servers marked as down are included,
+ * because they may only be cut off from the view leader, and still serve clients.
  */
 export function remainingMembers({ members }: View): Member[] {
   return Array.from(members.values()).filter((member) => !hasLeft(member));
@@ -435,8 +435,8 @@ export function onlyMoves(row: LogRow): boolean {
 }
 
 /**
- * True while copies that replace no lost replica must wait, because the rebalance is paused or
- * still counts its data.
+ * True while data must not be moved, because the rebalance is paused or is still counting the
+ * records to move. Lost replicas are rebuilt regardless.
  */
 export function movesWait({ parameters, change }: View): boolean {
   return parameters.rebalancePaused || change.phase === ChangePhase.Prime;

@@ -185,7 +185,9 @@ describe('a cluster of shards', () => {
     const harness = sharded(6);
     const refused = harness.operator.drain('id 2', false);
     expect(refused).toMatchObject({ ok: false, code: 'TOO_FEW_SERVERS' });
-    expect(refused.ok ? '' : refused.message).toMatch(/without server 2 there are 5: reshard/);
+    expect(refused.ok ? '' : refused.message).toMatch(
+      /without server 2 there are 5: add a server first, or use fewer shards/,
+    );
     harness.register(7);
     harness.pass(1000);
     settle(harness);

@@ -256,7 +256,7 @@ describe('status', () => {
   test.each<[string, Partial<ViewParameters>, RegExp[]]>([
     ['a1 b1 c1 c2', {}, []],
     ['1 1 2 2 3', {}, []],
-    ['1 1 1', {}, [/^the loss of machine "1" loses all copies of 32 buckets; have a server on/]],
+    ['1 1 1', {}, [/^the loss of machine "1" loses all copies of 32 buckets; run a server on/]],
     ['a1 a2 a3', {}, [/^the loss of zone "a" loses all copies/]],
     ['a1 a2 b1', {}, [/^the loss of zone "a" stops the writes of 32 buckets.*another zone/]],
     ['a1 a2 b1', { minInSync: 1 }, [/^the loss of zone "a" takes several copies/]],

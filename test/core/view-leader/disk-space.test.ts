@@ -234,8 +234,8 @@ describe('status', () => {
 
   test('names the weight for a disk that fills much sooner than the others', () => {
     expect(warnings(cluster([100, 40, 100, 100]))).toBe(
-      'the disk of server 2 fills much sooner than the others: it is 60 % full, and they are ' +
-        '24 %; enlarge its disk, or restart it with --weight 0.4',
+      'the disk of server 2 fills much sooner than the others: it is 60 % full, and the others ' +
+        'about 24 %; enlarge its disk, or restart it with --weight 0.4',
     );
   });
 

@@ -139,7 +139,9 @@ describe('a counted view change (V4)', () => {
     expect(harness.view.change.phase).toBe(ChangePhase.Prime);
     const { viewChange } = harness.leader.status(harness.now);
     expect(viewChange.phase).toBe('counting');
-    expect(viewChange.waitsFor).toMatch(/have not yet counted what to send: [1234, ]+/);
+    expect(viewChange.waitsFor).toMatch(
+      /have not yet counted the data that they must move: [1234, ]+/,
+    );
     const count = transferIn(harness);
     harness.vectors.set(1, [{ ...count, recordsPlanned: 100, bytesPlanned: 1000 }]);
     harness.vectors.set(2, [{ ...count, recordsPlanned: 50, bytesPlanned: 500 }]);

@@ -233,7 +233,9 @@ describe('with a causal namespace, a dead server', () => {
     const harness = withoutSecond();
     succeed(harness, 2);
     expect([stageAfter(harness, 0), stageAfter(harness, 70_000)]).toEqual(['replaced', 'replaced']);
-    expect(harness.leader.status(harness.now).warnings.join()).toMatch(/has its address.*remove 2/);
+    expect(harness.leader.status(harness.now).warnings.join()).toMatch(
+      /now uses its address.*remove 2/,
+    );
     expect(harness.register(2, { address: 'elsewhere:2', incarnation: 2 }).ok).toBe(true);
   });
 });

@@ -213,7 +213,7 @@ describe('a server that started again and was not compared with others', () => {
   test('is named by status, with the servers that it waits for', () => {
     const { warnings } = back().leader.status(0);
     expect(warnings.join('\n')).toMatch(
-      /server remove 2[^]*server 1 started again, and waits to compare .*: start servers 2, 3/,
+      /server remove 2[^]*server 1 started again, and cannot serve until it has checked .*: start servers 2, 3/,
     );
   });
 });

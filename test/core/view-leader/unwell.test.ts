@@ -62,7 +62,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       return harness;
     },
     /2 of 3 servers stopped sending heartbeats, but no other server reports them as unreachable/,
-    /the view stays unchanged until they are back/,
+    /no failover happens until they are back/,
   ],
   'no server is left': [
     () => {
@@ -114,7 +114,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(5000);
       return harness;
     },
-    /server 1 started again, and waits to compare its log with others/,
+    /server 1 started again, and cannot serve until it has checked with other replicas/,
     /start servers 2, 3/,
   ],
   'the only copy is damaged': [
@@ -125,7 +125,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       return harness;
     },
     /records of bucket 5 on server 1 are damaged/,
-    /it has the only in-sync copy/,
+    /the server has the only in-sync copy/,
   ],
 };
 

@@ -377,7 +377,7 @@ test('the scrub of an only copy finds damage that no read meets, in every step',
   const { warnings } = await cluster.waitForStatus('the three warnings', 60_000, (status) =>
     buckets.every((one) => status.warnings.join().includes(`records of bucket ${one} on server`)),
   );
-  expect(warnings.join()).toMatch('it has the only in-sync copy');
+  expect(warnings.join()).toMatch('the server has the only in-sync copy');
   const page = await (await fetch(`http://${server.ports!.http}/metrics`)).text();
   expect(Number(/^kvs_scrub_snapshot_seconds_max (.*)$/m.exec(page)?.[1])).toBeGreaterThan(0);
 });

@@ -255,7 +255,7 @@ test('a cluster under load is upgraded, goes back, is upgraded again and finaliz
 
   for (const daemon of [servers[0]!, leader]) {
     expect(await site.refusal(daemon, OWN)).toMatch(
-      new RegExp(`INCOMPATIBLE_BUILD: .* by kvs ${NEXT}, has protocol version 2, which kvs ${OWN}`),
+      new RegExp(`INCOMPATIBLE_BUILD: .* by kvs ${NEXT}, has protocol version 2, but .*kvs ${OWN}`),
     );
     await roll([daemon], NEXT);
   }
