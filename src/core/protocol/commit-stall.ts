@@ -26,7 +26,8 @@ export function describeStall(primary: Ordinal, { buckets, awaited, ms }: Commit
   const which = `buckets ${spans.slice(0, NAMED_SPANS).join(', ')}${more}`;
   const remedy =
     awaited.length === 0
-      ? 'it waits for no replica; its log names the cause under "slow operation"'
-      : `it waits for server ${awaited.join(', ')}; check their logs, CPU, disks and network`;
+      ? 'no replica is late; look for "slow operation" in the log output of the primary'
+      : `the primary waits for server ${awaited.join(', ')}; ` +
+        'check the logs, CPU, disks and network there';
   return `${what}: ${which} have made no progress for ${Math.round(ms / 1000)} s; ${remedy}`;
 }

@@ -233,7 +233,7 @@ export function checkSize(entry: Entry): void {
   const bytes = entryBytes(entry) + FRAMING_BYTES * rows;
   if (bytes <= LIMITS.entryBytes) return;
   throw new EntryTooLarge(
-    `the request needs ${bytes} bytes in the replication log, and the limit is ` +
+    `the request is too large to replicate: it needs ${bytes} bytes, and the limit is ` +
       `${LIMITS.entryBytes}; no key was changed; split the request`,
   );
 }

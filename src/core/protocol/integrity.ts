@@ -12,7 +12,8 @@ export class Damage {
 }
 
 /**
- * Stands for damage that needs no repair any more. The failed read is retried with the next tick.
+ * Returned when a read hit a damaged record that no longer needs a repair. The read is retried with
+ * the next tick.
  */
 export const NO_DAMAGE = new Damage('replaced');
 
@@ -47,21 +48,24 @@ export interface Integrity {
     isLogged?: boolean,
   ): void;
   /**
-   * True if a record of a strong namespace, or only its head (version and expiry time), is damaged
-   * here, and no replica has a copy.
+   * True if a record of a strong namespace is damaged here, and no replica has an intact copy. With
+   * `isHead`, asks only about the record's head (its version and expiry time).
    */
   isLost(key: Key, isHead?: boolean): boolean;
   /**
-   * Durably marks a bucket to be read in full before other servers may delete their copies of it.
-   * That read finds damage again that this server has forgotten in a restart (M2).
+   * Records on disk that this server must read the whole bucket before other servers may delete
+   * their copies of it. Known damage is forgotten at a restart, and that read finds it again (M2).
    */
   readAgain(storeId: BucketId): void;
   /**
-   * Buckets with damaged records that are not repaired yet. The causal keys of a bucket have an id
-   * of their own.
+   * Buckets with damaged records that are not repaired yet. A bucket's keys of causal namespaces
+   * are stored, and listed here, under a separate id.
    */
   readonly damaged: readonly BucketId[];
-  /** True if no other server needs this server's copy of a bucket or causal store (M2). */
+  /**
+   * True if no other server needs this server's copy of a bucket, or of a bucket's causal keys, so
+   * it may be deleted (M2).
+   */
   isReleased(storeId: BucketId): boolean;
   /**
    * Call when a Digest entry was applied. At such an entry all replicas hash their records, to

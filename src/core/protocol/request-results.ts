@@ -30,9 +30,9 @@ export const DEDUP_LIMITS = {
 
 /** Detail of the refusal of a request whose result was dropped. */
 export const RESOLVED =
-  'the result of this request is not kept any more: its client has acknowledged the result, or ' +
-  `sent ${DEDUP_LIMITS.unresolved} later writes, or the server keeps too many results; an ` +
-  'earlier attempt may have taken effect';
+  'this request number is too old to be retried, because its result is not kept any more (the ' +
+  `client has confirmed the result or sent ${DEDUP_LIMITS.unresolved} later writes, or the ` +
+  'server ran out of room for results); an earlier attempt may have taken effect';
 
 /** Detail of the refusal of a request that is not a retry of the one that had its number. */
 export const REUSED =
@@ -42,13 +42,13 @@ export const REUSED =
 /** Detail of the refusal of a write that was numbered before an accepted loss. */
 export const BEFORE_LOSS =
   'an operator accepted a data loss (--accept-data-loss) after this write was first sent, so ' +
-  'its result may be lost';
+  'the server cannot tell whether an earlier attempt took effect';
 
 /** Detail of the refusal of a write that does not state when it was numbered. */
 export const SOON_AFTER_LOSS =
-  `an operator accepted a data loss less than ${DEDUP_AGE_MS / 60_000} minutes ago, so a new ` +
-  'write cannot be distinguished from a retry whose result is lost; send new writes without ' +
-  'an idempotency key';
+  `an operator accepted a data loss less than ${DEDUP_AGE_MS / 60_000} minutes ago, so the ` +
+  'server cannot tell whether this write is a retry of one that already took effect; for now, ' +
+  'send new writes without an idempotency key (`client` and `client_sequence`)';
 
 /**
  * Stands for the clients whose results an accepted loss has destroyed. The first entry after the

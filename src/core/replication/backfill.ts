@@ -21,9 +21,11 @@ const PAGES_IN_TURN = 32;
  */
 const MOST_FAILURES = 6;
 /**
- * Limits of a learner's request for records. It grows to at most `most` chunks (8 MiB by default,
- * shared by all running scans), as long as the answers arrive within `withinMs`. It is answered in
- * about `pages` pages, each of 1 to `ofPage` chunks.
+ * Limits of a learner's request for records. Sizes are in chunks (`mostChunkBytes`).
+ * - `most`: largest request, shared by all running scans (8 MiB by default).
+ * - `withinMs`: requests grow only while their answers arrive within this time.
+ * - `pages`: approximate number of pages in an answer.
+ * - `ofPage`: largest page.
  */
 const GROWTH = { most: 32, pages: 4, ofPage: 4, withinMs: 100 } as const;
 /**
@@ -32,7 +34,8 @@ const GROWTH = { most: 32, pages: 4, ofPage: 4, withinMs: 100 } as const;
  */
 const MOST_PATIENCE_MS = 10_000;
 /**
- * Received bytes that are flushed to disk together. With twice as many unflushed, copying pauses.
+ * Copied records are flushed to disk once this many bytes have arrived. Copying pauses while twice
+ * as many are unflushed.
  */
 const WRITE_BACK_BYTES = 4 * 1024 * 1024;
 /** Memory of a received record until it is flushed, excluding its key and value, bytes. */
@@ -61,26 +64,27 @@ interface Pending {
 }
 
 /**
- * One scan in key order that copies the records of several logs. They have the same replicas, the
- * same pool of buckets, and the same cursor (the key up to which they are copied).
+ * One scan in key order that copies the records of several logs at once. These logs have the same
+ * replicas, hash their keys over the same range of buckets (pool), and are copied up to the same
+ * key (cursor).
  */
 class Pass {
   /**
-   * For each log, the id of the snapshot transfer that its copy began with. A later snapshot
-   * changes it, which aborts this scan.
+   * For each log, the id of the snapshot that its copy began with. If a log receives a new
+   * snapshot, its id no longer matches, and this scan is aborted.
    */
   readonly lives: readonly number[];
   readonly byBucket = new Map<BucketId, ReplicaState>();
   /**
-   * Keys and hashes of the local records from the cursor up to `end`; null until they are read.
-   * They are sent so that the donor replica omits equal records. If log entries have changed them
-   * since, it at worst sends a record needlessly.
+   * Keys and hashes of the local records from the cursor up to `end`; null until they are read. The
+   * replica that we copy from omits the records whose hashes match. If a log entry has changed a
+   * record since it was hashed, that record is at worst sent needlessly.
    */
   own: { keys: Key[]; hashes: number[]; readonly end: Key } | null = null;
   pending: Pending | null = null;
   /**
-   * The end key of the last page, and those of its records that were damaged on the sender. Null
-   * once the copy's cursor has moved to that key.
+   * The last received page: its end key, and its records that were damaged on the sender. Null once
+   * these are handled, and the copy has advanced to that key.
    */
   reached: { readonly end: Key; damage: readonly DamagedBucket[] } | null = null;
   waitsForDisk = false;
@@ -137,7 +141,8 @@ class Pass {
 export class Backfill {
   private readonly passes = new Set<Pass>();
   /**
-   * Since when logs have waited to be copied, so that more logs can share their scan, monotonic ms.
+   * A new scan is delayed briefly, so that more logs can share it. This is when the delay began,
+   * monotonic ms.
    */
   private gatheredMs = Infinity;
   private unwrittenBytes = 0;
@@ -192,8 +197,8 @@ export class Backfill {
 
   /** Validates and applies the page that starts where the copy has got to. */
   private take(pass: Pass, pending: Pending, received: CopyPage): void {
-    // `matches` has a flag for each hash in the request. Skips those that earlier pages have
-    // covered.
+    // `matches` has a flag for each hash in the request, set if the sender has an equal record.
+    // Drops the flags for the records that earlier pages have covered.
     const matches = received.matches.subarray(pending.hashes - pass.own!.keys.length);
     const page = { ...received, matches };
     const tookMs = this.host.now - pending.sentMs;
@@ -239,9 +244,9 @@ export class Backfill {
   }
 
   /**
-   * Returns true if the scan is still valid: this server still learns all its logs, none got a new
-   * snapshot, and they still share their replicas. Otherwise ends the scan for good, because the
-   * caller then drops the page or completion that it would need to continue.
+   * Returns true if the scan is still valid: this server is still a learner of all its logs, none
+   * got a new snapshot, and they still share their replicas. Otherwise ends the scan, which could
+   * not resume later, because the caller drops the data that it has just received.
    */
   private continues(pass: Pass): boolean {
     if (!this.passes.has(pass)) return false;
@@ -368,12 +373,14 @@ export class Backfill {
     const kept = own!.keys.filter((key, at) => matches[at] === 1 && isBefore(key, end));
     const isWanted = (key: Key): boolean =>
       key >= start && isBefore(key, end) && byBucket.has(first.bucketInPool(key));
-    // A damaged record outside the range has a corrupt key, so the page lacks it under its real
-    // key. Rejects the page if another replica can be asked.
+    // If a damaged record's key is outside the requested range, the key itself is corrupt, so some
+    // record of the range may be missing from the page. Rejects the page if another replica can be
+    // asked.
     if (page.damaged.some(({ key }) => !isWanted(key)) && this.donorsOf(pass).length > 1)
       return false;
-    // The page would replace a local record by a marker for a damaged one, so try the other
-    // replicas first. One may have the record, or a checksum that proves the local one intact.
+    // A record that is damaged on the sender would overwrite our own copy with a damage marker, so
+    // the other replicas are tried first. One may have the record intact, or a checksum that proves
+    // our copy right.
     const wouldReplace = (mark: StoredRecord): boolean =>
       own!.keys.includes(mark.key) && !this.hasOwn(pass, mark);
     if (pass.failures < this.donorsOf(pass).length - 1 && page.damaged.some(wouldReplace)) {
@@ -432,8 +439,8 @@ export class Backfill {
     if (end === own.end) pass.own = null;
     for (const { state, learner } of pass.parts) {
       learner.pages += 1;
-      // Persists the count of received records now, because a crash would otherwise reset it to the
-      // last checkpoint (V4).
+      // Persists the count of received records now, because after a crash the count would otherwise
+      // fall back to its value at the last checkpoint (V4).
       if (bytes > 0) outbox.persist({ type: 'received', log: state.id, ...state.received });
     }
     pass.failures = 0;

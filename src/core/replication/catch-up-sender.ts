@@ -23,8 +23,8 @@ import { isUp, movesWait } from '../view/view.js';
 const NEAR_ENTRIES = 256;
 const LOG_READ_BYTES = 1024 * 1024;
 /**
- * More of the log is read from disk for a learner only while it has fewer unacknowledged bytes than
- * this.
+ * The primary reads more log entries from disk for a learner only while fewer than this many sent
+ * bytes are unacknowledged.
  */
 const LOG_AHEAD_BYTES = 2 * LOG_READ_BYTES;
 const CHUNK_ATTEMPTS = 5;
@@ -70,8 +70,8 @@ interface FollowerSender {
  */
 export class CatchUpSender {
   /**
-   * For each disk read of the log in progress, the first entries that were committed since it
-   * started. They are sent after its result.
+   * For each running read of the log from disk: the entries that were committed since the read
+   * began, up to `LOG_READ_BYTES`. The learner gets them after the entries that were read.
    */
   private readonly tails = new Set<{ readonly entries: Entry[]; bytes: number }>();
 
@@ -111,8 +111,9 @@ export class CatchUpSender {
   }
 
   /**
-   * True if the learner's disk has space for the entries, which the caller then sends. Always true
-   * if commits wait for the learner, because writes are then refused when its disk is full.
+   * True if the learner's disk has space for the entries; the caller must then send them. Always
+   * true for a learner that commits wait for, because the primary refuses writes while such a
+   * learner's disk is full.
    */
   fits({ counted, ordinal }: FollowerProgress, run: EntryRun): boolean {
     const { diskSpace } = this.host;
@@ -134,10 +135,10 @@ export class CatchUpSender {
     const { state } = this.primary;
     const { commitPoint } = state;
     follower.copyMs = this.host.now;
-    // After its restart, a primary assumes that it may have proposed each learner for admission,
-    // and makes commits wait for it. One that lacks committed entries cannot have been proposed.
-    // Commits stop waiting for it, or they would stall while its snapshot waits for the view
-    // leader (V3).
+    // A restarted primary makes commits wait for each learner, because it may have asked the view
+    // leader to admit that learner before the restart. A learner that lacks committed entries
+    // cannot have been proposed, so commits stop waiting for it. Otherwise they could stall for as
+    // long as the view leader is down (V3).
     const isBehind = message.last < commitPoint || message.last === 0;
     if (isBehind && follower.mayBeProposed && follower.proposedMs === -Infinity) {
       follower.mayBeProposed = false;
@@ -180,8 +181,8 @@ export class CatchUpSender {
       follower.probes = 0;
       this.freePermit(follower);
       primary.sendPrepared(follower);
-      // The learner may already have all entries that a commit waits for, and then no further
-      // acknowledgement would trigger it.
+      // Tries to commit now: if the learner already has all entries, it sends no further
+      // acknowledgement that would trigger the commit.
       primary.tryCommit();
       return;
     }
@@ -249,15 +250,15 @@ export class CatchUpSender {
     if (!primary.ready || primary.isEnding) return;
     for (const follower of primary.followers.values()) {
       if (!follower.learner || follower.mode !== 'replicate' || !follower.isComplete) continue;
-      // Only a learner that is up in this view is proposed, because after a restart the primary
-      // makes commits wait only for those.
+      // Proposes only learners that are up in this view. After a restart, the primary makes commits
+      // wait only for those, and commits must wait for every proposed learner.
       if (!isUp(host.view, follower.ordinal)) continue;
       if (!follower.counted) {
         if (this.wouldEndWrites(follower) || this.isOnProbation(follower)) continue;
         if (this.moveWaits(follower.ordinal)) continue;
-        // A learner qualifies when it is near the log's end. One with a long round trip never is,
-        // so it also qualifies once it has all entries from before it began to receive the live
-        // log.
+        // Commits start to wait for a learner when it is near the log's end. With a long round trip
+        // it may never get that near, so it is also enough that it has all entries up to
+        // `liveFrom`, from where it receives entries as they are logged.
         const hasBacklog = follower.match < follower.liveFrom;
         if (hasBacklog && state.last - follower.match > NEAR_ENTRIES) continue;
         follower.counted = true;
@@ -269,8 +270,8 @@ export class CatchUpSender {
       assert(state.proposedIn === primary.epoch, 'a proposal follows a committed Propose entry');
       follower.proposedMs = host.now;
       const { ordinal, causalSent, copy } = follower;
-      // Reports one count as both sent and received, because the learner has checked each page
-      // against its sender's count.
+      // `recordsSent` and `recordsTaken` are the same number, because the learner has already
+      // checked that each page had as many records as its sender counted.
       const records = copy!.records + causalSent.records;
       const { epoch } = primary;
       host.outbox.toLeader(
@@ -298,9 +299,9 @@ export class CatchUpSender {
   }
 
   /**
-   * Returns true if learners may be proposed for admission in this epoch. That needs a committed
-   * Propose entry, which this logs if there is none. It shows a restarted primary that proposals
-   * may be in flight.
+   * True if the primary may ask the view leader to admit learners in this epoch. A Propose entry
+   * must be committed first, and this method logs one if there is none. After a restart, that entry
+   * shows the primary that such requests may still be in flight.
    */
   private mayPropose(): boolean {
     const { state, epoch, serving } = this.primary;
@@ -323,8 +324,8 @@ export class CatchUpSender {
   }
 
   /**
-   * True if the learner's disk is full and the log has enough replicas without it. Admitting it
-   * would needlessly stop writes.
+   * True if admitting the learner would needlessly stop writes: its disk is full, and the log has
+   * enough replicas without it.
    */
   private wouldEndWrites({ ordinal }: FollowerProgress): boolean {
     const { diskSpace, view } = this.host;
@@ -343,8 +344,8 @@ export class CatchUpSender {
   }
 
   /**
-   * Asks a silent learner for its state again. It may have dropped its copy, which a log without
-   * writes would not notice.
+   * Asks a silent learner for its state again. The learner may have dropped its copy, and without
+   * new writes the primary would not notice.
    */
   private watchCopy(follower: FollowerProgress): void {
     const { now, settings } = this.host;
@@ -414,8 +415,8 @@ export class CatchUpSender {
       }
       if (isUnchecked || entries === null) {
         const { snapshotUnder } = follower;
-        // The learner needs a snapshot. Each snapshot needs an unused transfer number from the
-        // learner; if there is none, a probe gets one.
+        // The learner needs a snapshot. Each snapshot is sent under a new transfer number that the
+        // learner chooses. If we have no unused one, a probe asks for it.
         if (snapshotUnder === 0) this.probe(follower);
         else this.beginSnapshot(follower, snapshotUnder);
         return;
@@ -475,9 +476,10 @@ export class CatchUpSender {
   }
 
   /**
-   * Call instead of sending a snapshot to a learner that may have been proposed for admission,
-   * because the snapshot would discard its copy. Requests a new epoch for the log. That view either
-   * shows the learner as admitted, or invalidates all earlier proposals.
+   * Asks the view leader for a new epoch of the log. Call instead of sending a snapshot to a
+   * learner whose admission may be pending: the snapshot would discard a copy that may already
+   * count as in sync. The new view either admits the learner, or voids all pending requests to
+   * admit it.
    */
   private renew(follower: FollowerProgress): void {
     const { host, primary } = this;

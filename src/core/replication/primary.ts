@@ -35,18 +35,19 @@ const MESSAGE_ENTRIES = 1024;
 const MESSAGE_BYTES = 1024 * 1024;
 const RESEND_CAP_MS = 2000;
 /**
- * Interval of empty entries that record the log's clock, by which clients' leases expire, ms. When
- * all replicas stop, that clock falls back by at most this much.
+ * Interval at which an empty entry records the log's clock, ms. Clients' leases expire by that
+ * clock. After a restart of all replicas, it resumes from the last entry, and so loses at most this
+ * much.
  */
 const TIME_EVERY_MS = 5000;
 /**
- * After resending entries to a follower, its reports of missing entries are ignored for this time,
- * ms, because older messages caused them.
+ * After entries are resent to a follower, its reports of missing entries are ignored for this time,
+ * ms, because they answer messages from before the resend.
  */
 const GAP_PAUSE_MS = 20;
 /**
- * Writes pause when too few replicas are up. They resume after this time, ms, if the view leader
- * has not removed the down ones from the set (V3).
+ * Writes pause when too few in-sync replicas are up. If the view leader has not removed the down
+ * replicas from the log's replica set after this time, ms, writes are accepted again (V3).
  */
 const SHRINK_WAIT_MS = 3 * SETTLE_MS;
 
@@ -68,8 +69,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
    */
   private settleThrough: Sequence;
   /**
-   * Last entry inherited from earlier primaries. They may have acknowledged every write up to it to
-   * clients.
+   * The last entry that this primary inherited from earlier primaries. Clients may have been told
+   * that any write up to it succeeded.
    */
   private inherited: LogEnd;
   private takeover: TakeoverWait | null;
@@ -83,12 +84,13 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** Last entry for which this primary has asked to be notified when it is durable. */
   private logged: Sequence;
   /**
-   * The log's epoch, if this server may have proposed learners for admission in it before a
-   * restart; otherwise 0.
+   * The log's epoch when this primary was created, if it may already have asked the view leader to
+   * admit learners in that epoch, before a restart. Otherwise 0.
    */
   private readonly resumedEpoch: Epoch;
   /**
-   * Samples the commit latency: the entry being timed, or 0, and when it was logged, monotonic ms.
+   * Commit latency is measured for one entry at a time. `timed` is that entry, or 0. `timedMs` is
+   * when it was logged, monotonic ms.
    */
   private timed: Sequence = 0;
   private timedMs = 0;
@@ -98,8 +100,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
    */
   private shrinkingMs: number | null = null;
   /**
-   * The newest consecutive entries that carry no data, and the sequence of the last. A clean stop
-   * reports them, so that a replica that lacks only these can resume the log.
+   * The latest run of entries without data (`empties`), and the sequence of its last one (`last`).
+   * A clean stop reports them to the view leader, so that a replica that lacks only these entries
+   * still counts as complete.
    */
   private lastEmpties: Pick<Seal, 'last' | 'empties'> = { last: 0, empties: [] };
   private begun = false;
@@ -207,8 +210,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * True while too few replicas for writes are up, and their logs may still differ. No write is
-   * logged meanwhile, so that a replica that is stopping cleanly can leave with a complete copy.
+   * True just after too many replicas went down for writes, while the replicas' logs may still
+   * differ. No write is logged meanwhile, so that a replica that is shutting down cleanly can leave
+   * with a complete copy.
    */
   get isSettling(): boolean {
     if (!this.isShrinkingWithin(SETTLE_MS)) return false;
@@ -291,8 +295,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** Steps down, because another server is the primary or this one left the replica set. */
   end(): void {
     this.persistAppended();
-    // After a split or merge, sends learners the commit point. They can continue in the new logs
-    // only if they know that this log's End entry is committed.
+    // After a split or merge, sends learners the commit point. A learner can keep its copy for the
+    // new logs only if it knows that this log's last entry (End) is committed.
     for (const one of this.live) if (one.learner && this.state.hasEnded) this.sendCommit(one);
     this.isOver = true;
     this.begun = false;
@@ -301,10 +305,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * Logs the first entry of this ballot and returns its sequence. If the log restarts after a data
-   * loss, empty or from an older copy (D6), the entry skips all versions that the lost log may have
-   * assigned. Otherwise a condition on one of them could be met by a later value. The entry also
-   * records that request results were lost.
+   * Logs the first entry of this ballot (like a Raft term), and returns its sequence. After
+   * `--accept-data-loss` (D6), the entry raises the version above all that the lost entries may
+   * have used, so that a client's old `ifVersion` cannot match a new value. It also records that
+   * the results kept for retries were lost.
    */
   private logBegin(): Sequence {
     const { state, row } = this;
@@ -350,9 +354,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * Logs the log's clock, unless a recent entry has it. Call while clients' leases exist, which
-   * expire by that clock. Skipped with too few replicas: no lease expires then, and the entry would
-   * make the stopped replicas' copies incomplete.
+   * Records the log's clock in an empty entry, unless a recent entry has it. Call while clients'
+   * leases exist, because they expire by that clock. Does nothing while the log takes no writes: no
+   * lease expires then, and the copies of stopped replicas would lack the entry.
    */
   keepTime(): void {
     if (this.writable && this.clockMs - this.state.clockMs >= TIME_EVERY_MS) this.logTime();
@@ -410,8 +414,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const follower = this.followers.get(from);
     if (follower === undefined || message.ballot !== this.ballot) return;
     if (follower.mode !== 'replicate' && follower.mode !== 'log') return;
-    // Counts an acknowledgement only for entries that this process has sent, because the follower
-    // may also hold others. During a catch-up from disk, those are the entries before `next`.
+    // Counts an acknowledgement only up to the last entry that this process has sent, because later
+    // entries on the follower may differ from ours. During a catch-up from disk, that is the entry
+    // before `next`.
     const most = follower.mode === 'replicate' ? follower.sentUpTo : follower.next - 1;
     const upTo = Math.min(message.upTo, most);
     if (message.commitPoint > follower.applied) follower.applied = message.commitPoint;
@@ -557,8 +562,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * True while this log has pending work that a late tick would delay, so the server must not tick
-   * less often.
+   * True while this log has work that depends on ticks. The server then keeps its full tick rate,
+   * which it lowers when idle.
    */
   get isWaiting(): boolean {
     return this.serving.isWaiting || this.restOfLog !== 'quiet';
@@ -587,8 +592,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       if (follower.unacknowledged >= this.host.settings.windowBytes) return;
       const { next } = follower;
       const run = this.fresh.find(({ first }) => first === next) ?? this.runFrom(next);
-      // Skips a learner whose disk is full, unless the log currently accepts only deletes, which
-      // free space.
+      // Sends nothing to a learner whose disk is full. The exception is when another full disk
+      // limits the log to deletes, because deletes free the learner's space, too.
       if (!follower.counted && this.lackOfSpace === '' && !this.catchUp.fits(follower, run)) return;
       this.sendEntries(follower, run, run.last === state.last);
     }
@@ -670,8 +675,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       const { resendMs } = host.settings;
       const follower = new FollowerProgress(ordinal, learner, state.commitPoint, resendMs);
       follower.mayBeProposed = learner && row.epoch === this.resumedEpoch;
-      // Commits must wait for a learner that was possibly proposed for admission before our
-      // restart. One that is down in this view cannot have been.
+      // Before our restart, we may have asked the view leader to admit this learner, so commits
+      // must wait for it. That was never asked for a learner that is down in this view.
       if (follower.mayBeProposed && isUp(host.view, ordinal)) {
         follower.counted = true;
         follower.countedFrom = state.last;

@@ -75,8 +75,8 @@ export class ReplicaState {
   /** Highest ballot (like a Raft term) accepted here. Older ones are refused (V1). */
   promised: Ballot = 0;
   /**
-   * Ballot (like a Raft term) of the last primary whose entries matched this log. A primary that
-   * has only asked for its state raises `promised`, but not this.
+   * Ballot (like a Raft term) of the last primary from which this replica accepted entries. It may
+   * be lower than `promised`, which also rises when a primary only asks for this replica's state.
    */
   followed: Ballot = 0;
   /**
@@ -94,8 +94,8 @@ export class ReplicaState {
   /** Ballot (like a Raft term) of the entry at the commit point. */
   commitBallot: Ballot = 0;
   /**
-   * Until the commit point reaches this sequence, the records may be ahead of it, because the store
-   * kept writes through a crash that the replay of the log has yet to repeat.
+   * Until the commit point reaches this sequence, the stored records may be newer than the commit
+   * point. After a crash, the store can hold writes that the replay of the log has not reached yet.
    */
   blurredUpTo: Sequence = 0;
   private readonly list = new PreparedEntries(0);
@@ -108,8 +108,8 @@ export class ReplicaState {
    */
   life = 0;
   /**
-   * True once a key of the namespace `default` had a TTL. Until then, no scan for expired keys
-   * reads that namespace.
+   * True once any key of the namespace `default` has been given a TTL. Until then, the scan for
+   * expired keys skips that namespace.
    */
   expiresInDefault = false;
   /** The log's clock as recorded in the entries up to the commit point, ms. */
@@ -132,9 +132,9 @@ export class ReplicaState {
    */
   origins: readonly Origin[] = [];
   /**
-   * True when the records are exactly the result of the entries applied so far. A learner's copy
-   * from another replica may bring newer ones, so this is false from its start until the replica is
-   * in sync.
+   * True when the records are exactly the result of the entries applied so far. False from the
+   * start of a learner's copy until the learner is in sync, because copied records may be newer
+   * than its entries.
    */
   exact = true;
   /**
@@ -153,14 +153,14 @@ export class ReplicaState {
    */
   awaitsPage = false;
   /**
-   * The records that entries up to this sequence change need no further prefetch from disk: see
-   * `fetchAhead`.
+   * For the entries up to this sequence, `fetchAhead` has already loaded the records that they
+   * change from disk, where that was needed.
    */
   fetchedUpTo: Sequence = 0;
   isFetching = false;
   /**
-   * Keys written since a repair of damaged records started to track them; null if no repair does,
-   * or after a snapshot.
+   * The keys written since a running repair of damaged records began to track writes. Null if no
+   * repair tracks them; installing a snapshot also resets it.
    */
   written: Set<Key> | null = null;
   /** True if the state has changed since the last checkpoint. */
@@ -177,8 +177,8 @@ export class ReplicaState {
   /** Version that the last applied set replaced. */
   private replaced: Version = 0;
   /**
-   * First bucket of this log's pool, the block of `bucketCount` buckets over which its keys are
-   * hashed.
+   * First bucket of this log's pool. A pool is a range of `bucketCount` consecutive buckets, and a
+   * key's hash selects one bucket in it.
    */
   readonly pool: BucketId;
 
@@ -244,8 +244,8 @@ export class ReplicaState {
   }
 
   /**
-   * Epoch of the last committed Propose entry, or 0. In that epoch the primary may propose learners
-   * for admission.
+   * Epoch of the last committed Propose entry, or 0. Such an entry must be committed before the
+   * primary asks the view leader to admit a learner in that epoch.
    */
   get proposedIn(): Epoch {
     return ballotEpoch(this.decisions.get(PROPOSED)?.ballot ?? 0);
@@ -472,8 +472,8 @@ export class ReplicaState {
   }
 
   /**
-   * Returns the version that the last applied entry replaced. 0 if there was none, or if a replay
-   * found the set already applied, because the replaced version is then unknown.
+   * Call with the entry that was applied last. Returns the version of the value that it replaced; 0
+   * if there was none, or if that is unknown because a replay found the write already stored.
    */
   previousOf({ kind, previous }: Entry): Version {
     return kind === EntryKind.Set ? this.replaced : previous;
@@ -488,9 +488,9 @@ export class ReplicaState {
 
   /**
    * Applies the outcome of a two-phase commit of a group of transactions. `source` is the entry
-   * that has their writes. For deduplication, all logs record the same result of a commit, so their
-   * tables agree when the logs are merged. Only the coordinator records an abort, because a
-   * participant cannot distinguish it from a transaction that is retried in another group.
+   * that has their writes. The results are kept for clients' retries. Every log records the same
+   * result for a commit, so that they agree if the logs are merged. Only the coordinator records an
+   * abort, because a participant cannot distinguish an abort from a retry in another group.
    */
   private applyGroup(outcome: Entry, source: Entry, store: RecordWriter): void {
     const { writes = [], participants = [] } = source.transaction ?? {};
@@ -530,8 +530,9 @@ export class ReplicaState {
       if (!(error instanceof DamagedBucket)) throw error;
       this.derivedOf(write.key)?.drop();
       this.damage = error;
-      // The damaged block of the namespace's history now also lacks this transaction. It is marked
-      // as damaged without its old checksum, so that the repair does not accept an outdated copy.
+      // The transaction could not be added to a damaged block of the namespace's history. The block
+      // is marked as damaged without its old checksum, so that the repair does not accept a copy
+      // that lacks this transaction.
       if (error.key !== undefined && isBlock(error.key)) store.put(bucket, damageMark(error.key));
     }
   }
@@ -580,8 +581,8 @@ export class ReplicaState {
       buckets: this.buckets,
       sequence: this.commitPoint,
       ballot: this.commitBallot,
-      // This includes the versions of uncommitted entries. That is harmless, because a replay gives
-      // them the same ones.
+      // `version` also counts uncommitted entries. That is harmless, because a replay gives those
+      // entries the same versions.
       version: this.version,
       clockMs: this.committedMs,
       life: this.life,

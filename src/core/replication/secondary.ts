@@ -43,8 +43,8 @@ export function onPrepare(
   if (end > state.matched) state.matched = end;
   const committed = Math.min(message.commitPoint, state.matched);
   if (committed > state.committed) state.committed = committed;
-  // With a message without entries, the primary asks how far this replica has applied the log, so
-  // apply now.
+  // A message without entries is the primary's way to ask how far this replica has applied the log.
+  // So committed entries are applied now, before the answer.
   const isLearner = row?.replicas.includes(host.self) === false;
   if (run === null) applyFetched(state, host, isLearner ? LEARNED_AT_ONCE : APPLIED_AT_ONCE);
   fetchAhead(state, host);
@@ -53,9 +53,10 @@ export function onPrepare(
 }
 
 /**
- * Acknowledges the entries once they are durable (D2). Duplicates wait for the same flush. For
- * back-pressure, a learner with a backlog acknowledges only what it has applied, and a replica
- * acknowledges at most `MOST_UNFETCHED` entries whose records it has yet to fetch from disk.
+ * Acknowledges the received entries once they are durable (D2), also if they were duplicates. Two
+ * limits slow down the primary: a learner with a backlog acknowledges only what it has applied, and
+ * any replica acknowledges at most `MOST_UNFETCHED` entries whose records it still has to read from
+ * disk.
  */
 export function acknowledge(
   state: ReplicaState,
@@ -95,8 +96,8 @@ export const APPLIED_AT_ONCE = 4096;
 export const LEARNED_AT_ONCE = 256;
 
 /**
- * Most entries that a replica acknowledges before it has fetched the records that they change from
- * disk.
+ * Applying an entry may need its record from disk. A replica acknowledges at most this many entries
+ * whose records it has not read yet.
  */
 const MOST_UNFETCHED = 256;
 
@@ -169,9 +170,9 @@ function appendMissing(state: ReplicaState, run: EntryRun): EntryRun | null {
 }
 
 /**
- * Truncates the entries of a former primary beyond `end`, the end of the new primary's log. If they
- * have this message's ballot (term), they stay: the new primary sent them after this message, which
- * was delayed.
+ * Truncates a former primary's entries after `end`, where the new primary's log ends. Entries with
+ * this message's ballot (like a Raft term) are kept: they come from the new primary, and have
+ * overtaken this message.
  */
 function settle(state: ReplicaState, end: Sequence, message: Prepare, host: Environment): void {
   const next = state.prepared.get(end + 1);

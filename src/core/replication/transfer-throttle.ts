@@ -2,8 +2,8 @@ import { ChangePhase, type View, type ViewParameters } from '../view/view.js';
 import { CommitLatency } from './commit-latency.js';
 
 /**
- * When data moves between servers, a burst or a chunk has at most the bytes that the rate limit
- * allows in this time, s.
+ * Limits a burst or a chunk of copied data to the bytes that the rate limit allows in this many
+ * seconds.
  */
 const BURST_S = 0.02;
 /**
@@ -16,8 +16,9 @@ const REQUEST_S = 0.05;
  */
 const CHUNK = { least: 0.25, most: 4 } as const;
 /**
- * Bounds of the adaptive rate of copying, bytes per second. It starts at `least`. Only overload
- * lowers it further, because a lost replica stays missing until its replacement is copied.
+ * Bounds of the adaptive rate of copying, bytes per second. The rate starts at `least`, and only an
+ * overload lowers it to `overloaded`. It is kept that high because data has fewer replicas until
+ * the copy is done.
  */
 const RATE = { overloaded: 8 * 2 ** 20, least: 24 * 2 ** 20, most: 2 ** 31 } as const;
 /** With the adaptive rate, each record is charged this many extra bytes for its CPU time. */
@@ -48,7 +49,8 @@ export class TransferThrottle {
   /** True if load has delayed this server or a replica of its logs since the last adjustment. */
   private isOverloaded = false;
   /**
-   * True if the rate limit has delayed copying since the last adjustment. Only then is it raised.
+   * True if the rate limit has delayed copying since the last adjustment. Otherwise a higher rate
+   * would be of no use.
    */
   private isBinding = false;
   readonly commits = new CommitLatency();
@@ -116,8 +118,8 @@ export class TransferThrottle {
   }
 
   /**
-   * Call when load delays a server by a large fraction of the time after which it counts as slow
-   * (`slowAfterMs`).
+   * Call when a server is so loaded that its delays approach `slowAfterMs`, at which it would be
+   * marked as slow. The rate of copying then falls.
    */
   onOverload(): void {
     this.isOverloaded = true;

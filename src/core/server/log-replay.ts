@@ -280,8 +280,8 @@ export class LogReplay {
     if (next === null) {
       const have = this.view?.epoch ?? 0;
       throw new Error(
-        `the write-ahead log skips from epoch ${have} to ${delta.toEpoch}: a cluster ` +
-          'view is missing',
+        'the write-ahead log in the data directory is incomplete: it lacks a change of the ' +
+          `cluster configuration between epochs ${have} and ${delta.toEpoch}`,
       );
     }
     this.replayView(next);

@@ -20,8 +20,8 @@ import { bytesOfRanges } from '../records/range-lists.js';
 const OPERATION_BYTES = 1024;
 const PART_BYTES = 256;
 /**
- * Estimated bytes of memory for a watched range. Its keys are added three times, because the index
- * has copies.
+ * Estimated bytes of memory for a watched range, without its start and end keys. Those count three
+ * times, because the index of watches has copies of them.
  */
 const RANGE_BYTES = 1024;
 /**
@@ -51,15 +51,15 @@ export class OpenOperations {
   /** Watches wait for a long time, so they have a budget separate from other operations. */
   private readonly watches: Shares;
   /**
-   * Bytes of the writes admitted since the disk fell behind, by user. When this small allowance
-   * runs out, the busiest user is refused first.
+   * Bytes of the writes admitted since the disk stopped keeping up with writes, by user. The total
+   * is limited, and the user with the most bytes is refused first.
    */
   private readonly reserve: Shares;
   private wasDiskBehind = false;
   private lastRequest = 0;
   /**
-   * The newest request at time `atMs`. Those up to it that are still open `ABANDONED_MS` later
-   * count as abandoned.
+   * `request` was the newest request number at the time `atMs`. Requests up to that number that are
+   * still open `ABANDONED_MS` later count as abandoned.
    */
   private mark = { request: 0, atMs: -Infinity };
 

@@ -31,8 +31,8 @@ interface Parts {
 /** Decides where an operation goes: to a log or a causal bucket here, or to another server. */
 export class OperationRouter {
   /**
-   * The epoch of a view that clients know but this server lacks, and since when operations wait for
-   * it, monotonic ms.
+   * Set when a client names a newer view than this server has. `epoch` is the next epoch, which
+   * operations wait for. `sinceMs` is when the wait began, monotonic ms.
    */
   private awaited = { epoch: 0, sinceMs: 0 };
 
@@ -90,16 +90,17 @@ export class OperationRouter {
     else if (primary.isEnding && needsMore(kind, row, primary)) {
       primary.serving.admission.passes(Gate.Ending, request, operation);
     } else if (row.replicas.length > 1 && this.mayLackRows(operation, bucket, row)) {
-      const why = 'the primary has lost records, and fetches them from the other replicas';
+      const why =
+        'the primary has lost records, and is still fetching them from the other replicas';
       host.parking.add(request, operation, log, Code.Unavailable, why);
     } else if (snapshot === null) primary.serving.submit(request, operation, bucket);
     else snapshots.submit(request, operation, primary);
   }
 
   /**
-   * True while operations should wait for a newer view that a client has named: for one lease
-   * period. After that the current view is used, because the view leader may have crashed before it
-   * sent the new one (V3).
+   * True while operations should wait for a newer view that a client has named. The wait ends after
+   * `leaseMs`, because the view leader may have crashed before it sent that view to this server
+   * (V3).
    */
   private mayComeSoon(): boolean {
     const { now, view } = this.host;
@@ -123,7 +124,7 @@ export class OperationRouter {
     if (to === undefined || to === host.self || member?.state !== MemberState.Up) {
       const why =
         to === host.self
-          ? 'the primary has restarted, and is comparing its log with the other replicas'
+          ? 'the primary has restarted, and is checking with the replicas that it has all writes'
           : `server ${to ?? '?'}, which holds the key, is down`;
       host.parking.add(request, operation, log, Code.Unavailable, why);
     } else if (operation.hops >= LIMITS.hops) {
@@ -131,15 +132,16 @@ export class OperationRouter {
         request,
         log,
         Code.NotPrimary,
-        `the request was forwarded too often; server ${to} holds the key`,
+        'the request was forwarded too often, because the servers disagree on which of them ' +
+          `holds the key; this server expects server ${to}`,
       );
     } else host.requests.forward(to, request, operation, row);
   }
 }
 
 /**
- * True if the operation needs all buckets of a merged log, but the merge is not finished here, and
- * this primary has only some of them.
+ * True if the operation needs all buckets of a merged log, but this server has not finished the
+ * merge, so the given primary has only some of those buckets.
  */
 function needsMore(kind: OperationKind, row: LogRow, { state }: ServedPrimary): boolean {
   if (kind !== OperationKind.GetR && !isOfBucket(kind)) return false;

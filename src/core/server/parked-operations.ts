@@ -18,8 +18,8 @@ interface Parked {
 type Groups = Map<string, Parked[]>;
 
 /**
- * Operations that cannot be served now but may be soon: a take-over, a lost lease, a locked key, a
- * view that lags. None of them has taken effect. `OpenOperations` bounds them.
+ * Operations that must wait, for example for a new primary, a lease renewal, a locked key or a
+ * newer view. None of them has taken effect. `OpenOperations` limits their memory.
  *
  * Operations that wait in one log for the same reason form a group. While the oldest has to wait,
  * so do the others. Only the oldest is retried, because retrying all that wait for one key would
@@ -28,7 +28,7 @@ type Groups = Map<string, Parked[]>;
 export class ParkedOperations {
   /** Log or bucket → awaited key (undefined if there is none) → groups by reason. */
   private readonly byPlace = new Map<PlaceId, Map<Key | undefined, Groups>>();
-  /** Time when each request first waited. It stays when an operation is submitted again. */
+  /** When each request was first parked, monotonic ms. Parking it again keeps this time. */
   private readonly since = new Map<number, number>();
 
   constructor(
@@ -96,8 +96,9 @@ export class ParkedOperations {
   }
 
   /**
-   * Retries the operations that wait in a log, oldest first, until one of each group waits again.
-   * If `keys` is set, only operations that wait for these keys or for no key are retried.
+   * Retries the operations that wait in a log, oldest first. In each group, stops at the first
+   * operation that has to wait again. If `keys` is set, skips the operations that wait for other
+   * keys.
    */
   retry(at: PlaceId, keys: readonly Key[] | null = null): void {
     const byKey = this.byPlace.get(at);
@@ -106,8 +107,8 @@ export class ParkedOperations {
       const groups = byKey.get(key);
       if (groups === undefined) continue;
       for (const name of Array.from(groups.keys())) this.retryGroup(groups, name);
-      // Retrying may have parked operations again, even in a new map, so only an empty and current
-      // map is deleted.
+      // A retry may have parked operations again, and may have replaced `groups` by a new map. So
+      // the entry is deleted only if it is still `groups`, and is empty.
       if (groups.size === 0 && byKey.get(key) === groups) byKey.delete(key);
     }
     if (byKey.size === 0 && this.byPlace.get(at) === byKey) this.byPlace.delete(at);

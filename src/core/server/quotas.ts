@@ -19,7 +19,10 @@ import { type Obstacle, PROCEED, refuse, wait } from '../protocol/verdict.js';
  * acknowledge them, ms.
  */
 const REPORT_MS = 500;
-/** Minimum time between two reports of namespace sizes, ms per server in the cluster. */
+/**
+ * The minimum time between two reports of namespace sizes is this many ms, multiplied by the number
+ * of servers.
+ */
 const PAUSE_MS = 0.1;
 /**
  * After a start or a new quota, writes wait at most this long for all primaries to report the
@@ -27,8 +30,8 @@ const PAUSE_MS = 0.1;
  */
 const FIRST_REPORT_MS = 2 * REPORT_MS;
 /**
- * Tolerance as a fraction of a quota: this much may always be in uncommitted writes, and sizes may
- * change by this much before they are reported at once.
+ * Tolerance, as a fraction of a quota. Uncommitted writes may total this much even if less space is
+ * free. A server reports a size early once it has changed by the server's share of this much.
  */
 const SLACK = 0.01;
 /** Estimated bytes that a stored record takes beyond its key and value. */
@@ -51,8 +54,8 @@ class Quota {
   ownBytes = 0;
   isStale = true;
   /**
-   * This server's part of the namespace's size when it last reported it to the others, and whether
-   * the namespace was full then.
+   * The value of `ownBytes` in this server's last report to the other servers, and whether the
+   * namespace was full then.
    */
   reportedBytes = 0;
   wasFull = false;
@@ -85,8 +88,8 @@ interface Reservation {
 
 /**
  * Enforces the quotas of namespaces (Q1, docs/decisions/0034). Primaries report the sizes of their
- * logs to all servers, so each has the size in the whole cluster without the view leader. A write
- * is admitted while that size is below the quota. It reads no stored value.
+ * logs to all servers, so each server can compute a namespace's total size without the view leader.
+ * A write is admitted while that size is below the quota. The check reads no stored value.
  */
 export class Quotas {
   private all = new Map<number, Quota>();
@@ -96,23 +99,24 @@ export class Quotas {
   private readonly written = new Set<Quota>();
   private hasQueues = false;
   /**
-   * When this server last reported the sizes of all namespaces, and of any namespace, monotonic ms.
+   * When this server last reported namespace sizes, monotonic ms. `allReportedMs` counts only
+   * reports of all namespaces.
    */
   private allReportedMs = -Infinity;
   private reportedMs = -Infinity;
   /**
-   * The sizes of all namespaces as last reported, in JSON, to detect changes. Null after a new
-   * view, or a report of only some sizes.
+   * The last report of all namespace sizes, as JSON, to detect whether the next one differs. Reset
+   * to null by a new view, and by a report of only some sizes.
    */
   private reported: string | null = null;
   /**
-   * Servers that have not acknowledged our latest namespace sizes. The value is a time, monotonic
-   * ms: only the acknowledgement of a report sent since then counts.
+   * Servers that have not acknowledged our latest namespace sizes, each with the time since which
+   * we wait, monotonic ms. Acknowledgements of earlier reports are ignored.
    */
   private readonly awaited = new Map<Ordinal, number>();
   /**
-   * Servers that have acknowledged a size report since this process started. Reports to the others
-   * ask for their sizes in return.
+   * Servers that have acknowledged a size report of this process. A report to any other server also
+   * asks that server to send its own sizes.
    */
   private readonly greeted = new Set<Ordinal>();
 
@@ -158,8 +162,8 @@ export class Quotas {
 
   admit(request: number, operation: Operation): Obstacle | null {
     if (this.all.size === 0) return PROCEED;
-    // A write that a later admission check has parked is admitted again, so drop its earlier
-    // reservation.
+    // A write that was parked after this check comes here a second time, so free what it reserved
+    // the first time.
     this.release(request);
     if (operation.writes === null) {
       const quota = this.all.get(namespaceOf(operation.key));
@@ -181,8 +185,8 @@ export class Quotas {
   }
 
   /**
-   * Reserves the bytes that an entry stores. They may exceed the size of its request, as with an
-   * `expire`, which stores the value again.
+   * Reserves quota for the bytes that a log entry stores. An entry can be larger than its request:
+   * an `expire` has no value, but its entry stores the key's value again.
    */
   onLogged(entry: Entry): void {
     if (this.all.size === 0) return;
@@ -214,8 +218,8 @@ export class Quotas {
   onReport(from: Ordinal, { sizes, epoch, sentMs, isFirst }: SizeReport): void {
     const { view, now, outbox } = this.host;
     if (isFirst && isUp(view, from) && !this.awaited.has(from)) this.awaited.set(from, now);
-    // Acknowledges only if both servers have the same view. Otherwise the sender may not be a
-    // primary in ours, so its sizes may be ignored and must be resent.
+    // Acknowledges only if both servers have the same view. Otherwise our view may not list the
+    // sender as primary, so we may ignore its sizes, and it must send them again.
     if (epoch > 0 && epoch === view.epoch) outbox.send(from, { type: 'sizeAck', sentMs });
     // Keeps even the sizes of namespaces without a quota, because the view that sets one may arrive
     // after the report.
@@ -227,8 +231,8 @@ export class Quotas {
   }
 
   onAck(from: Ordinal, { sentMs }: SizeAck): void {
-    // Ignores the acknowledgement of an outdated size report. One with a time in the future was
-    // sent before this server's restart.
+    // Ignores the acknowledgement of an outdated size report. If `sentMs` is in the future, the
+    // report was sent before this server restarted, by another monotonic clock.
     if (sentMs < (this.awaited.get(from) ?? Infinity) || sentMs > this.host.now) return;
     this.awaited.delete(from);
     this.greeted.add(from);
@@ -282,13 +286,15 @@ export class Quotas {
     if (bytes > 0) {
       const freeBytes = quota.maxBytes - this.measured(quota).bytes;
       if (freeBytes <= 0) return { ...refuse(Code.QuotaExceeded, refusalOf(quota)), at: NO_LOG };
-      // If the writes in flight could fill the quota, this one waits instead of being refused,
-      // because they may only replace values.
+      // If uncommitted writes could fill the quota, this write waits for them. It is not refused,
+      // because they may overwrite existing values and add nothing to the size.
       const shareBytes = Math.max(freeBytes, SLACK * quota.maxBytes) / quota.writers;
       if (quota.hasQueue || quota.inFlightBytes >= shareBytes || this.lacksReport(quota)) {
         this.release(request);
         quota.hasQueue = this.hasQueues = true;
-        const why = `writes wait until the size of namespace ${quota.namespace.name} is known`;
+        const why =
+          `namespace ${quota.namespace.name} has a quota, and the write waits until the server ` +
+          'knows whether it fits';
         return { ...wait(why), at: NO_LOG };
       }
     }
@@ -342,8 +348,8 @@ export class Quotas {
       this.awaited.clear();
       for (const server of this.others()) this.awaited.set(server, now);
     }
-    // Requests an acknowledgement only for unchanged sizes that fit into one message. With several
-    // messages, it would not prove that all arrived.
+    // Requests an acknowledgement only if the sizes are unchanged and fit into one message. With
+    // several messages, one acknowledgement would not prove that all of them arrived.
     const asks = isRepeated && sizes.length <= MOST_SIZES;
     for (const server of this.awaited.keys()) this.send(server, sizes, asks);
   }
@@ -401,6 +407,9 @@ function orderedGrowthOf(request: OrderedRequest): number {
 
 function refusalOf({ namespace: { name, history }, bytes, maxBytes }: Quota): string {
   const use = `it holds ${sizeText(bytes)}, and its quota is ${sizeText(maxBytes)}`;
-  const more = history === undefined ? '' : '; its history counts until it is compacted';
+  const more =
+    history === undefined
+      ? ''
+      : '; old versions of keys count, too, until they expire or `kvs-client compact` deletes them';
   return `namespace ${name} is full, so nothing was written: ${use}${more}`;
 }

@@ -70,7 +70,7 @@ export function serviceOf(server: ServerFacts, now: number): Service {
   const limits = [
     ...limit(
       own.comparing_log,
-      'are unavailable: it has restarted, and is comparing its log with other servers',
+      'are unavailable: the server has restarted, and is checking that it has all their writes',
     ),
     ...limit(own.no_lease, `are unavailable: server ${list(silent)} does not answer`),
     ...limit(own.too_few_replicas, 'take no writes: there are too few in-sync replicas'),
@@ -83,7 +83,7 @@ export function serviceOf(server: ServerFacts, now: number): Service {
 export function exclusionOf({ view, self }: ServerFacts): string {
   const member = view.members.get(self);
   if (member === undefined || member.state === MemberState.Up) return '';
-  const why = 'it receives no heartbeats from this server, or cannot connect to it';
+  const why = 'heartbeats do not reach the view leader, or it cannot connect to the server';
   return `the view leader considers this server down: ${why} at ${member.address}`;
 }
 
@@ -119,12 +119,16 @@ export class StartGate {
     const { view, self } = server;
     if (!isUp(view, self) || isSlow(view, self)) this.isOpen = false;
     if (this.isOpen) return '';
-    if (!view.members.has(self)) return 'it started, and waits for its first view';
+    if (!view.members.has(self))
+      return 'it started, and has not yet received the cluster configuration';
     const cause = isSlow(view, self) ? 'it is slow' : 'it started';
     const behind = bucketsBehind(server);
     if (behind > 0) return `${cause}, and still has to catch up with ${behind} buckets`;
     const short = bucketsShort(server);
-    if (short > 0) return `${cause}, and ${short} buckets need a copy before a server may stop`;
+    if (short > 0) {
+      const risk = 'so it is not yet safe to stop another server';
+      return `${cause}, and ${short} buckets (groups of keys) still need a copy, ${risk}`;
+    }
     const link = silentLink(server, -Infinity);
     if (link !== null) return `${cause}, and servers ${link.join(' and ')} cannot reach each other`;
     this.isOpen = isUp(view, self) && view.rows.some(({ replicas }) => replicas.includes(self));
@@ -147,7 +151,8 @@ export class LinkGate {
     this.missedMs = link === null ? Infinity : Math.min(this.missedMs, now);
     // Servers that have just become secondaries of one log need time for their first probes.
     if (link === null || now - this.missedMs < silentMs) return '';
-    return `servers ${link.join(' and ')} cannot reach each other, and need their primary`;
+    const risk = 'so it is not safe to stop their primary';
+    return `servers ${link.join(' and ')} cannot reach each other, ${risk}`;
   }
 }
 

@@ -66,14 +66,17 @@ import { isUp, type LogRow, MemberState, NO_VIEW, type Seal, type View } from '.
 import { fetchAhead } from '../replication/entry-rows.js';
 
 /**
- * Most committed entries that secondaries leave for the next tick to apply. With more, they apply
- * them at once.
+ * Secondaries apply committed entries with the next tick, or at once if more than this many are
+ * waiting.
  */
 const MOST_LATER = 1024;
 
 /** Most key ranges that one call of `sweep` scans for expired values. */
 const SWEEPS_AT_ONCE = 16;
-/** Longest time that a returning server keeps its copies while it waits for a new placement, ms. */
+/**
+ * Longest time that a server that was down keeps copies that are no longer assigned to it, in case
+ * the next placement gives them back, ms.
+ */
 const PLAN_WAIT_MS = 20_000;
 
 /**
@@ -105,8 +108,8 @@ export interface Replica {
   /** After a restart, compares the log with the other replicas, and fetches what it lacks. */
   check: LogCheck | null;
   /**
-   * The other servers of this log's last replica set that had several. Only for display after a
-   * clean stop.
+   * The other servers that held this log when it last had more than one in-sync replica. Used only
+   * in messages for the operator after a clean stop.
    */
   mates: readonly Ordinal[];
 }
@@ -114,14 +117,15 @@ export interface Replica {
 /** The replicas of one server, and the roles that the view gives them. */
 export class Replicas {
   private readonly byLog = new Map<LogId, Replica>();
-  // The replicas by role. Each set is in the order in which its members are served.
+  // The replicas by role. Each set is processed in insertion order.
   readonly primaries = new Set<ServedPrimary>();
   readonly learning = new Set<Replica>();
   private readonly checking = new Set<Replica>();
 
   /**
-   * Records and bytes that were copied for logs that have since been split or merged. The next
-   * learner adds them to its count, so the totals of a move stay right.
+   * Statistics: the records and bytes that this server had copied for logs that were then split or
+   * merged. They are added to the next learner's counts, so that the totals reported for a
+   * rebalance include them.
    */
   private carried = { records: 0, bytes: 0 };
   /**
@@ -130,8 +134,8 @@ export class Replicas {
    */
   running: LogTable = NO_VIEW;
   /**
-   * The splits and merges whose former logs are known to have committed their End entries. Each is
-   * identified by its first former log.
+   * The splits and merges that are known to be complete: all their old logs have committed their
+   * last entry (End). Each is identified by the id of its first old log.
    */
   private ended = new Set<LogId>();
   private readonly dirty = new Set<ServedPrimary>();
@@ -149,8 +153,8 @@ export class Replicas {
    */
   private readonly givingUp = new Map<LogId, readonly BucketId[]>();
   /**
-   * Until this time, monotonic ms, a returning server without buckets keeps its copies, because the
-   * next placement may give them back. Null if it does not wait.
+   * A server that was replaced while it was down keeps its copies until this time, monotonic ms,
+   * because the next placement may assign them to it again. Null if it is not waiting for that.
    */
   private planDueMs: number | null = null;
   /** True once this process is about to stop. */
@@ -186,8 +190,8 @@ export class Replicas {
       this.add(state);
       state.clock.hear(host.now);
     }
-    // These logs were removed before the restart. The next checkpoint must record that, because it
-    // truncates the write-ahead log that has the removal.
+    // These logs were removed before the restart. The next checkpoint must record their removal,
+    // because the only other record of it is in the write-ahead log, which a checkpoint truncates.
     for (const log of recovered.gone) this.gaveUp.add(log);
   }
 
@@ -216,9 +220,9 @@ export class Replicas {
   }
 
   /**
-   * Returns the copies held here that are not in sync, or were not compared with other replicas
-   * since the start, for the view leader. Records whose log state is missing or partial are listed
-   * as an unfinished copy.
+   * Lists this server's copies for the view leader, except those that are in sync and were compared
+   * with other replicas since the start. If a log has records here but no complete state, it is
+   * listed with `last: 0`.
    */
   copies(): HeldCopy[] {
     const { self, store } = this.host;
@@ -251,8 +255,8 @@ export class Replicas {
   }
 
   /**
-   * True while a replica has pending work that a late tick would delay, so the server must not tick
-   * less often.
+   * True while a replica has work that depends on ticks. The server then keeps its full tick rate,
+   * which it lowers when idle.
    */
   get isWaiting(): boolean {
     if (this.isLeaving || this.learning.size + this.checking.size + this.lagging.size > 0)
@@ -313,8 +317,9 @@ export class Replicas {
   }
 
   /**
-   * Closes the logs whose last replicas are stopping, and records their last positions (seals). Any
-   * copy that ends there can later resume the log.
+   * Closes the logs whose last replicas are shutting down, and records the position of each log's
+   * last entry (its seal). After a restart, any copy that reaches that position is complete, and
+   * can serve the log again.
    */
   private sealLogs(): void {
     for (const replica of this.unsealed) {
@@ -335,9 +340,9 @@ export class Replicas {
   }
 
   /**
-   * Assumes the roles that the new view gives this server. `before` is the previously adopted view;
-   * views were skipped if the epochs are not consecutive. `wasKnown`: whether `before` was at least
-   * as new as this process's registration with the view leader.
+   * Assumes the roles that the new view gives this server. `before` is the previously adopted view.
+   * `wasKnown` is false if `before` is older than this process's registration with the view leader,
+   * and so may come from an outdated disk.
    */
   adopt(before: View, wasKnown: boolean): void {
     const { view } = this.host;
@@ -354,9 +359,9 @@ export class Replicas {
   }
 
   /**
-   * Decides how long this server keeps copies that are no longer assigned to it. If it returns
-   * after it was replaced, the next placement may give them back, so it waits for that (M1).
-   * Skipped views may hide such a replacement.
+   * Decides how long this server keeps copies that are no longer assigned to it. A server that was
+   * replaced while it was down waits for the next placement, which may give them back (M1). So does
+   * one that has skipped views, because it cannot tell whether it was replaced.
    */
   private awaitPlan(skipped: boolean): void {
     const { view, self, now } = this.host;
@@ -409,9 +414,9 @@ export class Replicas {
   }
 
   /**
-   * True when all logs of this split or merge are serving, and none has an open two-phase commit. A
-   * log that has ended no longer answers queries for a transaction's outcome, so none may end while
-   * another still needs one.
+   * True when the old logs of a split or merge may be closed: all are serving, and none has an open
+   * two-phase commit. A closed log answers no queries for a transaction's outcome, which another of
+   * these logs might still need.
    */
   mayEnd({ ending }: LogRow): boolean {
     return (ending ?? []).every(({ log }) => {
@@ -436,9 +441,9 @@ export class Replicas {
   }
 
   /**
-   * Handles a message for a log that does not run here, around a split or merge. If it names a new
-   * log, the split or merge is complete, so this server switches, too. If it names a former log,
-   * the sender is notified.
+   * Handles a message for a log that does not run here, because of a split or merge. A message for
+   * one of the new logs proves that the change is complete, so this server switches to them. A
+   * message for an old log is refused with `Ended`, so that its sender switches.
    */
   onOtherLog(from: Ordinal, { log, ballot }: Pick<Prepare, 'log' | 'ballot'>): void {
     const { host } = this;
@@ -474,8 +479,9 @@ export class Replicas {
     );
     const committed = new Map(former.map(({ state }) => [state, state.knownCommitted]));
     const led = new Set(former.filter((one) => one.primary?.ready).map(({ state }) => state));
-    // The former logs that this server has followed to their end. None counts if views were
-    // skipped, because there may have been further logs in between.
+    // The old logs whose entries this server has all received as committed. Empty if it has skipped
+    // views, because it may then have missed another split or merge between these logs and the new
+    // ones.
     const followed = new Set(
       skipped ? [] : former.filter(isAllCommitted).map(({ state }) => state),
     );
@@ -490,9 +496,9 @@ export class Replicas {
       const parts = former
         .map(({ state }) => state)
         .filter(({ buckets }) => buckets.some((bucket) => hasBucket(row.buckets, bucket)));
-      // The new log can start here only if all its former logs are here up to their End entries;
-      // otherwise the disk has lost a part. A copy that has its End entry is valid even after
-      // `--accept-data-loss` (D6).
+      // The new log can start here only if this server has all its old logs up to their last
+      // entries (End). Such a copy is complete, so it stays valid even after `--accept-data-loss`
+      // (D6).
       const isWhole =
         row.buckets.every((one) => parts.some(({ buckets }) => hasBucket(buckets, one))) &&
         parts.every((part) => part.ended);
@@ -515,8 +521,8 @@ export class Replicas {
   }
 
   /**
-   * Deletes the records of a log after its removal is durable. In the other order, a crash would
-   * leave a replica that claims records which it has lost.
+   * Deletes the records of a log, once its removal from this server is durable. If the records were
+   * deleted first, a crash in between would leave a replica that seems complete but has no records.
    */
   onGaveUp(id: LogId): void {
     const { store } = this.host;
@@ -558,8 +564,9 @@ export class Replicas {
     }
     if (replica.learner.busy || from === host.self || replica.role === 'sealed') return;
     const { state, check } = replica;
-    // An empty replica cannot replay the log from its start over records left from an earlier log.
-    // Reporting a gap makes the primary start a catch-up.
+    // This replica has no entries, but its buckets still hold records of an earlier log, so
+    // applying the log from its start would give a wrong state. Reporting a gap makes the primary
+    // start a catch-up.
     if (state.empty && this.hasRecords(state.buckets)) {
       refuse(from, message, 0, RefusedBecause.Gap, host);
     } else if (state.verified || check?.mayFollow === true) onPrepare(state, from, message, host);
@@ -611,22 +618,22 @@ export class Replicas {
 
   onTail(from: Ordinal, message: Tail): void {
     const replica = this.byLog.get(message.log);
-    // Drops an answer with entries while a snapshot is being installed, because nothing may be
-    // logged then.
+    // Ignores another replica's answer if it has entries and this replica is installing a snapshot,
+    // because no entry may be logged during that.
     if (message.run !== null && replica?.learner.busy === true) return;
     if (replica?.check?.onTail(from, message) === true) this.onVerified(replica);
   }
 
   /**
-   * The logs of which this server is an in-sync replica, but which it does not serve: it still
-   * compares them after a restart, or has closed them for a clean stop. The new logs of one split
-   * or merge are listed together, because they have one replica set.
+   * The logs that this server does not serve although it is an in-sync replica: after a restart it
+   * is still checking them against the other replicas, or it has closed them for a clean stop. For
+   * a log that is being split or merged, the new logs are listed.
    */
   get unverified(): LogId[] {
     const { self, view } = this.host;
     const logs = Array.from(this.running.logs.values()).flatMap((row) => {
-      // A log whose old records are being deleted has no replica here yet. It counts as not
-      // compared.
+      // While a log's leftover records are being deleted, it has no `Replica` here. It then counts
+      // as not yet checked against the other replicas.
       const role = this.byLog.get(row.log)?.role ?? roleIn(row, self, false);
       if (role !== 'checking' && role !== 'sealed') return [];
       return row.ending === null ? row.log : groupOf(row, view.logs.values()).map(({ log }) => log);
@@ -635,7 +642,8 @@ export class Replicas {
   }
 
   /**
-   * True while this restarted server still compares any log with other replicas, even as a learner.
+   * True while this server, after a restart, is still checking one of its logs against the other
+   * replicas, to find entries that its disk has lost. Logs of which it is a learner count, too.
    */
   get isComparing(): boolean {
     return this.checking.size > 0;
@@ -647,8 +655,8 @@ export class Replicas {
     const { now } = this.host;
     state.clock.set(Math.max(state.clock.at(now), check.clockMs), now);
     state.verified = true;
-    // The disk may have lost entries whose effects the store kept, so the records may be ahead
-    // until the whole log is applied.
+    // The store may already contain the effects of entries that were lost from the log and fetched
+    // again. So the records may be newer than the commit point until `state.last` is applied.
     state.blurredUpTo = Math.max(state.blurredUpTo, state.last);
     // Adopts the highest ballot (like a Raft term) that the other replicas have seen. After a start
     // from an old copy of the disk, this server could otherwise reuse one.
@@ -657,9 +665,9 @@ export class Replicas {
   }
 
   /**
-   * Makes a restarted replica compare its log with the others again; `takeRole` starts that. A
-   * comparison made without the view leader holds only for the replica set that was known then. In
-   * a newer one, this server may have acknowledged more entries before its restart (D2).
+   * Marks a restarted replica as unchecked, so that `takeRole` compares its log with the other
+   * replicas again. The first comparison used the replica set on this server's disk, which may be
+   * outdated. In a newer set, the server may have acknowledged entries that it now lacks (D2).
    */
   private compareAgain(replica: Replica): void {
     const { state } = replica;
@@ -677,8 +685,8 @@ export class Replicas {
   }
 
   /**
-   * Continues to commit, apply and acknowledge a log's entries, after the records that they change
-   * were fetched from disk.
+   * Call when the records that a log's entries change have been read from disk into memory. Resumes
+   * committing, applying and acknowledging those entries.
    */
   onFetched(state: ReplicaState): void {
     const { host } = this;
@@ -735,7 +743,8 @@ export class Replicas {
     if (this.backlog > MOST_LATER) this.applyCommitted();
     if (this.learning.size > 0) this.applyBacklog();
     for (const primary of this.dirty) {
-      // Removed first, because a flush may log waiting writes, which marks the primary again.
+      // Removes the primary from `dirty` before its flush, because the flush may log waiting writes
+      // and so add it again.
       this.dirty.delete(primary);
       if (this.primaries.has(primary)) primary.flush();
       if (primary.isEnding) this.beginSuccessors(primary.state.id);
@@ -820,9 +829,9 @@ export class Replicas {
   }
 
   /**
-   * Assumes the role that the view's entry for a log (`row`) gives this server. `wait` is the wait
-   * for former primaries' leases to expire, which all takeovers of one view share. Returns it, or a
-   * new one if it was null and this log needs one.
+   * Assumes the role that the view's entry for a log (`row`) gives this server. A new primary must
+   * wait for the leases of former primaries to expire, and all logs of one view share that `wait`.
+   * Returns the `wait` to pass to the next call.
    */
   private takeRole(row: LogRow, skipped: boolean, wait: TakeoverWait | null): TakeoverWait | null {
     const { self } = this.host;
@@ -840,8 +849,9 @@ export class Replicas {
     const { state } = held;
     if (role === 'learner') {
       this.carryTo(state);
-      // A new learner has acknowledged nothing, so it need not compare its log after a restart.
-      // That is certain only with a current view from the view leader.
+      // A new learner has acknowledged no entries, so it has lost none, and need not check its log
+      // against other replicas. Only a view confirmed by the view leader (`isKnown`) proves that it
+      // is new.
       if (replica === undefined && this.host.isKnown) state.verified = true;
     } else {
       assert(!state.isPartial, 'a partial copy is never in sync');
@@ -949,15 +959,16 @@ export class Replicas {
   }
 
   /**
-   * Returns the buckets of a log whose records are to be deleted here. This is the only rule by
-   * which a server deletes its copy of a bucket, except for causal keys (M2).
+   * Returns the buckets of a log whose records this server should delete. No other code decides to
+   * delete a copy of a bucket, except for keys of causal namespaces (M2).
    */
   private deletable(row: LogRow, state: ReplicaState | undefined): readonly BucketId[] {
     const { self } = this.host;
     const { buckets, replicas, target, ending } = row;
     if (replicas.includes(self)) {
-      // Deletes leftover records if this server is listed as in sync but has no complete log. Its
-      // disk is then an old copy, or the log restarts empty after `--accept-data-loss` (D6).
+      // Deletes leftover records if this server is listed as in sync but has no complete log. That
+      // happens if its disk was restored from an old copy, or if the log starts empty after
+      // `--accept-data-loss` (D6).
       return !isComplete(state) && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
     }
     if (ending === null && target.every((server) => replicas.includes(server))) {

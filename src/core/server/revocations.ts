@@ -85,7 +85,7 @@ export class Revocations {
     // A request does not name its token. A client with a valid one retries.
     return refused(
       Code.Unavailable,
-      `a token of ${identity} was revoked while the request ran`,
+      `an access token of user ${identity} was revoked while the request ran`,
       from,
     );
   }

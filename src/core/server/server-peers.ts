@@ -11,7 +11,10 @@ import type { Replicas } from './replicas.js';
 import type { HeartbeatSender } from './heartbeat-sender.js';
 import type { TickSchedule } from './tick-schedule.js';
 
-/** A view that may still be on its way to a server is resent after this multiple of `resendMs`. */
+/**
+ * A view is sent to the same server again after this multiple of `resendMs`, if the first message
+ * may still be in transit.
+ */
 const VIEW_PATIENCE = 5;
 
 /**
@@ -24,7 +27,10 @@ export class ServerPeers implements Peers {
   readonly beacons: BeaconSender;
   /** For each server, the epoch of the last view that was sent to it, and when, monotonic ms. */
   private readonly shown = new Map<Ordinal, { epoch: number; atMs: number }>();
-  /** Servers with an older view: its epoch, and when that was first seen, monotonic ms. */
+  /**
+   * For each server whose view is older than ours: the epoch of its view, and when we first saw
+   * that epoch, monotonic ms.
+   */
   private readonly behind = new Map<Ordinal, { epoch: Epoch; sinceMs: number }>();
 
   constructor(
@@ -87,10 +93,12 @@ export class ServerPeers implements Peers {
 
   /**
    * True if this server may answer a primary's beacon, which renews that primary's lease. After a
-   * restart from an old disk, its view may be stale and the primary deposed. So it answers only if
-   * the view leader has confirmed its view, if it has compared its logs and has the sender's view,
-   * or if a new primary's wait for old leases (`graceMs`) is over. After that wait, a lease needs
-   * fresh answers of all other replicas, and one with a newer replica set would not renew it.
+   * restart from an old disk, our view may be stale, and the sender may no longer be primary. So
+   * one of these must hold:
+   * - The view leader has confirmed our view.
+   * - We have checked our logs against the other replicas, and our view is as new as the sender's.
+   * - `graceMs` has passed since our start. A lease then needs fresh answers of all other replicas,
+   *   and a replica that knows a newer replica set would not renew it.
    */
   private mayGrantLease(epoch: Epoch): boolean {
     const { view, lease, isKnown, now } = this.host;
@@ -112,7 +120,8 @@ export class ServerPeers implements Peers {
     if (next.epoch <= newest.epoch || !canFollow(next, newest, from)) return;
     this.newestView = next;
     this.parts.copyCheck.foresee(newest, next);
-    // Persists the delta if there is one, because a view is large, and most change only a few logs.
+    // Persists only the changes (`delta`) if possible, because a whole view is large, and most new
+    // views change only a few logs.
     if (delta === null) host.outbox.persist({ type: 'view', view: next });
     else host.outbox.persist({ type: 'viewDelta', delta });
     host.outbox.sendAfter(host.self, { type: 'adopt', view: next });

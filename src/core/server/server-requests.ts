@@ -56,8 +56,8 @@ export class ServerRequests implements Requests {
   }
 
   submitAgain(request: number, operation: Operation): void {
-    // Each forwarding attempt counts as a hop. At the hop limit the timeout is set to 0, which
-    // makes `reroute` refuse the operation.
+    // Each attempt to forward counts as a hop. At the hop limit the operation must be refused, and
+    // `reroute` does that if the timeout is 0.
     const { bucketEpoch, hops } = operation;
     const isLast = hops >= LIMITS.hops;
     this.reroute(request, isLast ? readdressed(operation, bucketEpoch, 0, hops) : operation);

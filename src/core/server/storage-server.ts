@@ -57,8 +57,8 @@ export interface ProcessIdentity {
   readonly ordinal: Ordinal;
   readonly incarnation: number;
   /**
-   * Key of the hash from which the server draws random numbers. It is new with each start, and its
-   * first word is not 0.
+   * Seed of the server's random numbers, which are keyed hashes of a counter. It is new with each
+   * start, and its first word is not 0.
    */
   readonly secret: HashKey;
 }
@@ -152,8 +152,8 @@ export class StorageServer implements Environment {
     this.multiReads = new SnapshotReads(this);
     this.ticks = new TickSchedule(this);
     this.throttle = new TransferThrottle(settings, now);
-    // A restarted server must assume that it renewed a primary's lease just before now. One that
-    // never had a view cannot have.
+    // A restarted server may have renewed a primary's lease just before it stopped, so it assumes a
+    // renewal at `now`. A server that never had a view has renewed none.
     this.lease = new PrimaryLease(recovered.view === null ? -Infinity : now);
     this.caches = new CacheBudget(settings.cacheBytes);
     let drawn = 0;
@@ -178,8 +178,8 @@ export class StorageServer implements Environment {
     this.pace = new PaceMonitor(this, () => this.replicas.primaries);
     this.causal = new CausalServer(this, recovered.causal, identity.secret);
     this.history = new ChangeHistory(this, this.heldLog);
-    // The name includes the time, because after a start from an old copy of the disk the count of
-    // starts (`incarnation`) may repeat.
+    // This name of the process must be unique. It includes the time, because the count of starts
+    // (`incarnation`) repeats if the disk is restored from an old copy.
     const name = `${this.self}-${this.incarnation}-${this.wallMs}`;
     this.snapshots = new LogSnapshots(this, name, (primary) => this.primaries.has(primary));
     const { causal, multiReads, history, snapshots } = this;
@@ -199,9 +199,8 @@ export class StorageServer implements Environment {
   }
 
   /**
-   * Sets the wall clock, read together with the monotonic one. Call before each batch of inputs.
-   * Comparing the two detects that the machine was suspended, and its leases have expired, which
-   * the monotonic clock alone may not show.
+   * Sets both clocks; call before each batch of inputs. If the wall clock has advanced further than
+   * the monotonic one, the machine may have been suspended, so its leases count as expired.
    */
   readWall(wallMs: number, now: number): void {
     const hasSlept = this.sleeps.read(now, wallMs, this.view.parameters.leaseMs * UNNOTICED);
@@ -282,8 +281,8 @@ export class StorageServer implements Environment {
   complete(completion: Completion, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     this.ticks.onActivity();
-    // Scans for other servers or for lagging watches count as use of the store, which resumes the
-    // background check of its records (the scrub).
+    // The background check of records (the scrub) pauses on an idle server. A scan for another
+    // server or for a lagging watch counts as activity, and resumes it.
     if (completion.type === 'scanned') this.integrity.scrub.onUse();
     const damage = this.integrity.noteAll(completion);
     const done = this.awaited.get(completion.token);
@@ -387,8 +386,9 @@ export class StorageServer implements Environment {
   }
 
   /**
-   * Asserts the invariants that are too costly for production. The simulator and the tests call it
-   * between batches. It changes nothing, and must not throw when a failed `assert` returns.
+   * Asserts the invariants that are too costly to check in production. The simulator and the tests
+   * call it between batches. It changes nothing. It must not throw even if `assert` is set to
+   * report a failure and continue.
    */
   verify(): void {
     assert(this.peers.inbox.length === 0, 'a step delivers the messages to its own server');
@@ -561,8 +561,9 @@ export class StorageServer implements Environment {
     this.integrity.scrub.onUse();
     this.requests.revocations.onView(before.users);
     this.lease.adopted(view.epoch);
-    // Sends beacons before the roles change, so that former followers see our new epoch. A new
-    // primary among them then need not wait for our lease to expire.
+    // Sends beacons (lease renewals) before this server gives up any primary role, so that its
+    // secondaries see our new epoch. One that becomes primary then need not wait for our lease to
+    // expire.
     this.peers.beacons.send(this.replicas.primaries);
     this.quotas.adopt();
     this.integrity.release.adopt(before);

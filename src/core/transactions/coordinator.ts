@@ -34,16 +34,16 @@ import { stillQueued } from './waiting-votes.js';
  */
 const SILENCE_MS = 5000;
 /**
- * A Forget entry drops the decisions that all participants have confirmed. It lists at most `most`,
- * and is delayed by `afterMs` to collect more.
+ * A Forget log entry deletes the decisions that all participants have confirmed. It is logged when
+ * `most` such decisions have accumulated, or `afterMs` after the first.
  */
 const FORGET = { most: 64, afterMs: 100 } as const;
 const WAITED =
   'the transaction timed out while it waited for other transactions; no key was changed; ' +
   'raise the timeout';
 /**
- * Placeholder in a group's decision entry for a transaction that has left the group to be retried,
- * so no result is recorded for it.
+ * Transactions are committed in groups. If one has left its group to be retried, this placeholder
+ * takes its position in the group's decision entry, so that no result is recorded for it.
  */
 const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 
@@ -158,8 +158,8 @@ export class Coordinator {
   }
 
   /**
-   * False if the primary of a participating log is down. A longer wait would then only keep other
-   * keys locked.
+   * True if the primaries of all logs of the transaction are up. Otherwise the transaction should
+   * not wait longer, because it would only keep its other keys locked.
    */
   private isServed({ parts }: Transaction): boolean {
     const { view } = this.host;
@@ -228,8 +228,8 @@ export class Coordinator {
   }
 
   /**
-   * Takes a transaction out of its group, and queues it for another two-phase commit. It stays
-   * ahead of newer transactions.
+   * Takes a transaction out of its group, and queues it for a new two-phase commit, ahead of the
+   * transactions that arrived later.
    */
   private regroup(member: Transaction): void {
     member.group = null;
@@ -240,8 +240,8 @@ export class Coordinator {
   /** Returns why a transaction must abort although all participants voted yes; otherwise null. */
   private objection({ requests }: Transaction): Refusal | null {
     if (!this.primary.writable) return TOO_FEW;
-    // If the client made the transaction conditional on a lock, that must be held now, because the
-    // decision is when it takes effect.
+    // A transaction that was sent `under` a lock commits only if its client holds that lock now,
+    // because the transaction takes effect at the decision.
     const isLost = requests.some(({ operation }) => this.serving.hasLost(operation));
     return isLost ? { code: Code.LockLost, detail: LOCK_LOST } : null;
   }
@@ -255,8 +255,8 @@ export class Coordinator {
       // The participant has already confirmed the decision, so a delayed duplicate of the vote
       // request made it prepare again. It needs the decision once more.
       if (known.phase === 'decided' && known.answered.has(bucket)) this.sendDecision(known, bucket);
-      // Only probes, because the decision may be in flight. If there is none yet, the probe shows
-      // the participant that the coordinator is alive.
+      // Sends a probe instead of the decision, which may already be in transit. If nothing is
+      // decided yet, the probe shows the participant that the coordinator is alive.
       else this.probe(known, bucket);
       return;
     }
@@ -268,16 +268,16 @@ export class Coordinator {
       return isOwn && result.committed ? result.version : 0;
     });
     if (group.versions.some((version) => version > 0)) {
-      // The group committed, and its decision was dropped since. Either the query was delayed, or
-      // the participant went back to an older copy after a data loss (D6), and needs the outcome
-      // again.
+      // The recorded results show that this group committed, but its decision has since been
+      // deleted. The query was delayed, or the participant was reset to an older copy after a data
+      // loss (D6). So the decision is rebuilt and sent again.
       group.phase = 'decided';
       this.sendDecision(group, bucket);
       return;
     }
-    // Presumed abort: a group without a known decision aborts. The abort is logged before it is
-    // sent, because this primary may be deposed. It records no results for clients, because the
-    // transactions may have been retried in other groups.
+    // Presumed abort: a group without a known decision aborts. The abort is committed before it is
+    // sent, because another server may have become primary and decided otherwise. No results are
+    // recorded for clients, because the transactions may have been retried in other groups.
     group.asked = participants.length;
     this.groups.set(name, group);
     this.decide(group);
@@ -331,7 +331,8 @@ export class Coordinator {
         result.count = refusal === null ? deleted : 0;
         result.detail = refusal?.detail ?? '';
         result.participants = parts.length;
-        // With too few replicas, the client is answered only once more have the entry (D2).
+        // If the log has too few in-sync replicas, a success is not reported yet. The request is
+        // routed again, and waits until enough replicas have the entry (D2).
         if (refusal !== null || primary.hasEnough) host.requests.answer(request, result);
         else host.requests.reroute(request, operation);
       }
@@ -384,8 +385,9 @@ export class Coordinator {
       const others = group.members.filter(group.mayCommit);
       const needed = new Set(others.flatMap(({ keys }) => keys));
       const hasSpareKeys = group.members.some(({ keys }) => keys.some((key) => !needed.has(key)));
-      // The group's other transactions normally continue. They start again in a new group if this
-      // one may be waiting for a key that only an aborted transaction needs.
+      // The group's remaining transactions normally continue. But if the group waits for locks, and
+      // one of its keys is needed only by an aborted transaction, they start again in a new group
+      // without that key.
       if (others.length > 0 && !(group.isWaiting && hasSpareKeys)) continue;
       for (const member of others) this.regroup(member);
       this.decide(group);
@@ -403,12 +405,13 @@ export class Coordinator {
     if (now >= Math.min(deadlineMs, (group?.heardMs ?? now) + SILENCE_MS)) {
       const detail = isWaiting
         ? WAITED
-        : 'a server that takes part in the transaction did not vote in time';
+        : 'the transaction was aborted, because ' +
+          'a server with some of its keys did not answer in time';
       return { code: Code.Unavailable, detail };
     }
     if (!isWaiting) return null;
-    // Aborts a transaction that waits for keys if one of its logs is being split or merged. It
-    // would delay that, and the log refuses other transactions meanwhile.
+    // Aborts a transaction that waits for keys if one of its logs is being split or merged. Waiting
+    // would delay the split or merge, during which the log refuses new transactions.
     return this.primary.isEnding || parts.some(({ log }) => !view.logs.has(log)) ? REGROUPED : null;
   }
 
@@ -459,8 +462,9 @@ export class Coordinator {
       for (const write of own) writes.push(write);
       return member.asMember(own.length);
     });
-    // `hasNext` makes a participant report its locks before its vote, so the next one can start
-    // early. If only our own log follows, that message is not worth it, and it waits for the votes.
+    // With `hasNext`, a participant reports as soon as it has locked its keys, so that the next
+    // participant can be asked before the vote arrives. If only our own log remains, that extra
+    // message is not worth its cost, so our log is asked after the vote.
     const isOwnLast = parts.at(-1)!.log === this.primary.state.id;
     this.host.peers.sendToPrimary(bucket, {
       type: 'voteRequest',
@@ -497,8 +501,8 @@ export class Coordinator {
       versions.push(group.mayCommit(member) ? next++ : 0);
       if (!group.mayCommit(member)) return member.group === group ? member.asMember(0) : DEPARTED;
       const own = member.parts.find(({ log }) => log === state.id)?.writes ?? [];
-      // Throws if a record that the writes read is damaged. The transactions then abort at their
-      // deadline.
+      // `stored` throws if it reads a damaged record. The group then stays undecided, and its
+      // transactions abort at their deadline.
       for (const write of this.serving.records.stored(own)) writes.push(write);
       return member.asMember(own.length, member.deleted);
     });

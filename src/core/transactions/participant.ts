@@ -38,8 +38,8 @@ import { userOf, type WaitingVote, WaitingVotes } from './waiting-votes.js';
 import { MANY_ROWS } from '../protocol/fetches.js';
 
 /**
- * The locked writes of a two-phase commit that this log coordinates itself. They are not logged as
- * prepared (an intent), because the decision entry contains them.
+ * This log's writes in a two-phase commit that the log itself coordinates. Their keys are locked,
+ * but no Intent entry is logged for them, because the decision entry will contain them.
  */
 interface Claim {
   readonly writes: readonly EntryWrite[];
@@ -51,8 +51,8 @@ interface Claim {
 type Objection = Refusal | null | 'wait';
 
 /**
- * This log's verdict on each transaction of a vote request. `writes` has only those of the
- * transactions that it votes yes for.
+ * This log's verdict on each transaction of a vote request. `writes` holds the writes of the
+ * accepted transactions only.
  */
 interface Judgement {
   readonly members: GroupMember[];
@@ -66,8 +66,8 @@ interface Judgement {
 interface Held {
   readonly intent: Entry;
   /**
-   * Why this log voted no for some transactions. Not logged: after a failover, the coordinator
-   * retries these in a new group.
+   * Why this log voted no for some transactions. The reasons are only in memory. If a failover
+   * loses them, the coordinator retries those transactions in a new group.
    */
   readonly refusals: readonly MemberRefusal[];
   /** True when the Intent entry is committed, so the vote can be sent. */
@@ -101,14 +101,15 @@ export class Participant {
   private readonly held = new Map<string, Held>();
   private readonly claims = new Map<string, Claim>();
   /**
-   * Bytes of prepared, unresolved transactions, by user. They are limited, because a snapshot
-   * carries all in one message.
+   * Bytes of the prepared transactions that await their outcome, by user. The total is limited,
+   * because a snapshot for a learner carries all these transactions in one message.
    */
   private readonly prepared: Shares;
   readonly waiting: WaitingVotes;
   /**
-   * Vote requests with a failed condition, and since when, monotonic ms. Without its lease, the
-   * primary votes no only after the replicas have confirmed that it is still the primary.
+   * For each vote request whose condition has failed: when it first failed, monotonic ms. A primary
+   * without a lease may have stale data, so it votes no only after the replicas have confirmed,
+   * since then, that it is still the primary.
    */
   private readonly confirming = new Map<string, number>();
   /**
@@ -241,9 +242,9 @@ export class Participant {
         if (no !== 'wait' && no !== null) found.refusals.push({ member: at, ...no });
         if (no !== null) continue;
         member.deleted = records.deletedBy(own);
-        // The coordinator's own log normally reads the old records only at the decision. If the
-        // group holds unrelated transactions (`mayWait` is false), it reads them now, so that one
-        // damaged record cannot block the others.
+        // `stored` reads the old records. In the coordinator's own log that normally happens only
+        // at the decision. But if the group holds unrelated transactions (`mayWait` is false), it
+        // happens now, so that a damaged record delays only its own transaction.
         for (const write of isOurs && mayWait ? own : records.stored(own)) found.writes.push(write);
         member.writes = own.length;
       } catch (error) {
@@ -295,9 +296,10 @@ export class Participant {
       this.isCommitted(intent),
       'a transaction is resolved only after its intent is committed',
     );
-    // A transaction that committed on this vote has at least the Intent entry's version. With a
-    // lower one, a delayed duplicate request created the entry, whose writes must not overwrite
-    // newer values.
+    // A transaction that committed with this vote has at least the Intent entry's version. A lower
+    // version means that it committed earlier, and a delayed duplicate of the vote request created
+    // this Intent entry. Its writes are then skipped (version 0), or they could overwrite newer
+    // values.
     const versions = all.map((version) => (version < intent.version ? 0 : version));
     const commit = versions.some((version) => version > 0);
     const group = { name, members: [], versions };
@@ -306,8 +308,8 @@ export class Participant {
     const details = { intent: intent.sequence };
     this.serving.log(EntryKind.Resolve, version, details, NO_REQUEST, '', null, body);
     if (!versions.includes(0)) return;
-    // Unlocks the keys of uncommitted transactions now, so that one that is retried in another
-    // group does not wait for its own old locks.
+    // Unlocks the keys of the transactions that did not commit, without waiting for this entry's
+    // commit. Otherwise a retry in another group would wait for its own old locks.
     const changed = new Set(committedWrites(intent, versions).map(({ key }) => key));
     this.release(
       writesOf(intent).filter(({ key }) => !changed.has(key)),
@@ -443,11 +445,14 @@ export class Participant {
     const verdict = primary.state.dedup.lookup(client, clientSequence);
     if (verdict === 'resolved')
       return conflict(
-        'the client has already acknowledged the result of this request, so it cannot be repeated',
+        'the transaction was aborted, because its request number was used before, and the result ' +
+          'of that request is not kept any more',
       );
     if (verdict !== 'new') return conflict(REUSED);
     if (primary.isEnding && !isOurs)
-      return conflict('the servers are reorganizing the data that the transaction writes');
+      return conflict(
+        'the transaction was aborted, because the servers are reorganizing the data that it writes',
+      );
     if (log !== primary.state.id) return REGROUPED;
     if (!primary.writable) return TOO_FEW;
     const detail = primary.noSpaceFor(writes);
@@ -457,8 +462,8 @@ export class Participant {
     const isAhead = (key: Key): boolean => !namespaceNumbered(host.view, namespaceOf(key));
     if (writes.some(({ key }) => isNamed(key) && isAhead(key))) return 'wait';
     const crowded = serving.newClients.objection(client, host.now);
-    // The deduplication table has no slot for this client. That is reported as a conflict, because
-    // the abort is recorded, so the client must retry under a new request number.
+    // The table of results for retries has no room for this client. The code is CONFLICT, because
+    // the abort is recorded under this request number, so a retry needs a new one.
     if (crowded !== '') return conflict(crowded);
     return writes.some(({ key }) => serving.admission.isPaused(key)) ? 'wait' : null;
   }
@@ -479,8 +484,8 @@ export class Participant {
   /** Checks the writes of one transaction against their records. Throws DamagedBucket. */
   private objection(writes: readonly ConditionalWrite[], place: WaitingVote): Objection {
     const keys = writes.map(({ key }) => key);
-    // Checks that the keys are free before their records are read. A read deletes expired values,
-    // and the transaction that holds the lock may be extending their TTL.
+    // Checks that the keys are unlocked before their records are read. Reading deletes expired
+    // values, which would be wrong if the transaction that holds the lock is extending their TTL.
     if (!place.request.mayWait && !this.hasTurn({ keys, sinceMs: place.sinceMs })) return 'wait';
     const excess = this.serving.replaced.excessOf(writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
@@ -523,8 +528,9 @@ export class Participant {
     const isCertain = current.sequence === 0 && this.primary.holdsLease;
     if (!isCertain && !place.request.mayWait) return 'wait';
     if (current.sequence > 0) {
-      // The condition fails because of an uncommitted write. The vote waits until that write
-      // commits, but not for later ones: the condition was false at that point.
+      // The condition fails because of an uncommitted write, so the no vote waits until that write
+      // commits. Later writes need not be awaited, because the condition was then false at a
+      // committed point of the log.
       place.unmetAt ??= current.sequence;
       if (place.unmetAt > this.primary.state.commitPoint) {
         this.unsettled.add(write.key);

@@ -58,10 +58,9 @@ export interface ServedLog extends LogOperations {
 /** Why a transaction is aborted whose writes were grouped by other logs than those that run. */
 export const REGROUPED = {
   code: Code.Conflict,
-  detail:
-    'keys of the transaction were moved while it ran, because the servers reorganized their data',
+  detail: 'the transaction was aborted, because the servers reorganized its keys while it ran',
 };
 export const TOO_FEW = {
   code: Code.NotEnoughReplicas,
-  detail: 'too few in-sync replicas for a write',
+  detail: 'the transaction was aborted, because some of its keys have too few in-sync replicas',
 };

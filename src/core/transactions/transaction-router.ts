@@ -71,8 +71,8 @@ export class TransactionRouter implements Commits {
         this.partnerOf(message.coordinatorBucket)?.coordinator.onVote(message);
         break;
       case 'decide':
-        // Delivered even to a log that has ended for a split or merge. The coordinator's log may
-        // need the confirmation before it can end, too.
+        // A decision is delivered even to a log that is closed for a split or merge, because the
+        // coordinator's log cannot close until this participant confirms the decision.
         this.primaryFor(message.bucket)?.serving.participant.onDecide(message);
         break;
       case 'groupProbe':

@@ -127,7 +127,8 @@ describe('the next server may stop when all are ready (M3):', () => {
     expect([1, 2, 4].map((server) => obstacleAfter(server, view))).toEqual([
       '',
       '',
-      'it started, and 1 buckets need a copy before a server may stop',
+      'it started, and 1 buckets (groups of keys) still need a copy, ' +
+        'so it is not yet safe to stop another server',
     ]);
   });
 
@@ -173,5 +174,7 @@ describe('a server is not ready', () => {
 
 test('a new server is not ready before it has its first view (M3)', () => {
   const { machine } = new Cluster(ALL).node(1);
-  expect(new StartGate().obstacle(machine)).toBe('it started, and waits for its first view');
+  expect(new StartGate().obstacle(machine)).toBe(
+    'it started, and has not yet received the cluster configuration',
+  );
 });

@@ -68,7 +68,12 @@ test('a secondary that has started is not ready until it hears the other one', (
 });
 
 test.each([
-  ['is not ready', [2], true, 'servers 2 and 4 cannot reach each other, and need their primary'],
+  [
+    'is not ready',
+    [2],
+    true,
+    'servers 2 and 4 cannot reach each other, so it is not safe to stop their primary',
+  ],
   ['stays ready without a view leader', [2], false, ''],
   ['stays ready if its primary is silent, too', [1, 2], true, ''],
 ])('a running secondary that does not hear the other one %s', (_, cut, hasLeader, why) => {

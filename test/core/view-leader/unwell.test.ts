@@ -150,8 +150,8 @@ test('a log without progress is named while its primary reports it, and changes 
     stalled: 4,
     warnings: [
       `4 buckets of the primary, server ${primary}, commit no writes: buckets 0-2, 7 have made ` +
-        `no progress for 12 s; it waits for server ${awaited.join(', ')}; ` +
-        'check their logs, CPU, disks and network',
+        `no progress for 12 s; the primary waits for server ${awaited.join(', ')}; ` +
+        'check the logs, CPU, disks and network there',
     ],
   });
   harness.stalls.delete(primary);
