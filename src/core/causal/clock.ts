@@ -65,8 +65,8 @@ export class CausalClock {
     if (this.takes(clock) || clock <= this.time + AHEAD_HOURS * HOUR) return null;
     const hours = Math.floor((clock - this.time) / HOUR);
     return (
-      `the clock of the session is ${hours} hours ahead of this server, which accepts at most ` +
-      `${AHEAD_HOURS} hours: begin a new session`
+      `the session token has a timestamp ${hours} hours ahead of this server's clock, and the ` +
+      `limit is ${AHEAD_HOURS} hours; begin a new session`
     );
   }
 

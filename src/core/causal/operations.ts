@@ -30,11 +30,15 @@ interface CausalBuckets {
   /** True if this server may serve the causal keys of the bucket. */
   readonly serves: (id: BucketId, row: LogRow) => boolean;
   readonly intake: Intake;
-  /** True when this replica has all surviving writes of the servers that were removed. */
+  /**
+   * True when this replica has received every write that removed servers accepted, as far as any
+   * remaining replica has it.
+   */
   readonly hasRest: (bucket: CausalBucket) => boolean;
   readonly change: (bucket: CausalBucket, change: Partial<CausalChange>, fresh: boolean) => void;
   /**
-   * Call when a causal write is durable. `number` counts the writes that this server has accepted.
+   * Call when a causal write is durable. `number` is its sequence number among the writes that this
+   * server has accepted.
    */
   readonly onWritten: (bucket: BucketId, number: number) => void;
 }
@@ -47,8 +51,8 @@ export class CausalOperations {
   readonly reads: CausalReads;
   readonly writes: CausalWrites;
   /**
-   * True while operations may be parked, because this restarted server has not yet asked the other
-   * replicas for writes that its disk lost.
+   * True if some operations may be parked. After a restart, they wait while this server asks the
+   * other replicas for writes that its disk may have lost.
    */
   private isWaiting = true;
   private turn = 0;
@@ -99,12 +103,12 @@ export class CausalOperations {
   }
 
   /**
-   * Handles a causal operation, or refuses or parks any operation whose namespace is unknown.
-   * Returns false if the caller must handle the operation.
+   * Returns true if the operation is handled here: either it is causal, or its namespace is unknown
+   * or deleted, so that it is refused or parked. The caller handles all other operations.
    */
   takes(request: number, operation: Operation, bucket: BucketId, row: LogRow): boolean {
     const { context } = operation;
-    // Without a context, the operation is for the namespace `default`, which is not causal.
+    // Only operations in the namespace `default` have no session context, and it is not causal.
     if (context === null) return false;
     const { host } = this;
     const problem = namesObjection(operation, host.view);
@@ -160,14 +164,15 @@ export class CausalOperations {
     if (this.awaitsRow(request, operation, bucket)) return;
     this.skipNumbers();
     const excess = this.clock.objectionTo(context);
-    // A session clock that is too far ahead is accepted only if a server has signed it. It then
-    // comes from a real write, which this server may never receive.
+    // A session's timestamp that is too far ahead of this server's clock is accepted only with a
+    // server's signature. That proves that it comes from a real write, and was not forged by the
+    // client.
     if (excess !== null && this.buckets.proofs.verified(context) === null) {
       host.requests.refuse(request, bucket, Code.Invalid, excess);
     } else if (this.isDeleteWithoutSpace(operation, bucket)) {
       const why =
-        `${host.diskSpace.objectionTo([host.self])}, and the key to delete is not ` +
-        'stored there';
+        `${host.diskSpace.objectionTo([host.self])}, so that server cannot record the ` +
+        'delete of a key that it does not store';
       if (this.mayPass(operation, row)) this.pass(request, operation, bucket, row);
       else host.requests.refuse(request, bucket, Code.DiskFull, why);
     } else if (isWrite(operation)) {
@@ -205,14 +210,19 @@ export class CausalOperations {
     this.writes.skip(this.buckets.proofs.usedBy(this.host.self));
   }
 
-  /** Forwards the operation to the bucket's replicas round-robin, as one may be unresponsive. */
+  /**
+   * Forwards the operation to another replica of the bucket. Successive calls rotate through the
+   * replicas, so that an unresponsive one does not get every retry.
+   */
   private pass(request: number, operation: Operation, id: BucketId, row: LogRow): void {
     const { host } = this;
     const up = this.othersUp(row);
     this.turn += 1;
     const to = up[this.turn % Math.max(1, up.length)];
     if (to === undefined || operation.hops >= LIMITS.hops) {
-      const why = `this server does not hold the key; server ${row.replicas[0] ?? 0} holds the key`;
+      const why =
+        'this server can neither serve nor forward the request; ' +
+        `server ${row.replicas[0] ?? 0} holds the key`;
       host.requests.refuse(request, id, Code.NotPrimary, why);
       return;
     }

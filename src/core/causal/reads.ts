@@ -72,7 +72,7 @@ interface Callbacks {
 export type CausalAnswer = Pick<Result, 'found' | 'value' | 'version'> &
   Partial<Pick<Result, 'records' | 'more' | 'passed' | 'previous' | 'count' | 'log' | 'ttlMs'>>;
 
-const LOST = 'the record was damaged, and no other server has sent it yet';
+const LOST = 'a record is damaged on this server, and no other server has sent an intact copy yet';
 const NOTHING: CausalAnswer = { found: false, value: null, version: 0 };
 
 /**
@@ -337,11 +337,11 @@ export class CausalReads {
 
   private describe({ server, have, want }: Missing): string {
     const { self, view } = this.host;
-    const head = `server ${self} lacks writes that the session has seen`;
-    if (server === ABSORBED) return `${head}: the writes of servers that were removed`;
+    const head = `the read timed out, as server ${self} lacks writes that the session has seen`;
+    if (server === ABSORBED) return `${head}, made on servers that were removed since`;
     const what = `${head}: writes ${have + 1} to ${want} of server ${server}`;
     if (!isGivenUp(view, server)) return what;
-    return `${what}, which was removed; not all replicas that may have them have answered yet`;
+    return `${what}, which was removed; some replicas that may have copies have not answered yet`;
   }
 
   onMark(from: Ordinal, mark: CausalMark): void {

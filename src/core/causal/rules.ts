@@ -8,24 +8,29 @@ import type { View } from '../view/view.js';
 /** Returns why a causal namespace refuses the operation, or null. */
 export function objectionTo({ kind, condition, after, ttlMs }: Operation): string | null {
   if (kind === OperationKind.Follow) {
-    const why = 'because its writes have no committed order';
-    return `a causal namespace cannot be watched, ${why}; use a strong namespace`;
+    return (
+      'a causal namespace cannot be watched, because its replicas may apply writes in different ' +
+      'orders; use a hashed or ordered namespace (`kvs-client namespace create NAME`)'
+    );
   }
   if (!TRAITS[kind].alsoIn.includes('causal')) {
     return (
-      'a causal namespace does not support this operation, because its writes have no committed ' +
-      'order; use get, set and delete'
+      'a causal namespace does not support this operation; use get, set and delete, or a hashed ' +
+      'or ordered namespace (`kvs-client namespace create NAME`)'
     );
   }
   if (kind === OperationKind.Get && after !== null) {
-    return 'a get in a causal namespace does not take the field `after`; use the field `context`';
+    return 'the get sets `after`, which a causal namespace does not support; use `context` instead';
   }
   if (ttlMs === NO_TTL)
-    return "a value in a causal namespace cannot opt out of the namespace's time to live";
+    return (
+      'the write asks for a value that never expires, but a value in a causal namespace ' +
+      "cannot opt out of the namespace's time to live"
+    );
   if (condition === ConditionKind.None || condition === ConditionKind.IfMissing) return null;
   return (
-    'a causal namespace does not support conditions, because another replica may write at ' +
-    'the same time'
+    'the write has a condition, which a causal namespace cannot check, because other replicas ' +
+    'accept writes too; omit the condition, or use a hashed or ordered namespace'
   );
 }
 

@@ -103,7 +103,7 @@ export class CausalWrites {
     if (context === null) {
       const why =
         `server ${this.host.self} cannot verify the session token, and wrote nothing; try ` +
-        'again when it reaches the other servers, or begin a new session';
+        'again when that server can reach the other servers, or begin a new session';
       this.host.requests.refuse(request, bucket.id, Code.Unavailable, why);
       return;
     }
@@ -125,7 +125,7 @@ export class CausalWrites {
     const { clock, isFirm } = stamp;
     if (clock <= context.clock) {
       const why =
-        'the timestamp of the write is not later than the writes that its session has seen';
+        "the write's timestamp is too old: its session has already seen the same or a later one";
       this.host.requests.refuse(request, bucket.id, Code.Invalid, why);
       return;
     }
@@ -140,7 +140,8 @@ export class CausalWrites {
         this.log(request, operation, bucket, { clock: kept, origin, context }, latest);
       } else {
         const why =
-          'the write may be a delayed duplicate of one whose value has since been deleted';
+          "the write's timestamp is so old that the write may be a delayed duplicate, which " +
+          'would bring back a deleted value';
         this.refuse(request, bucket, least, why);
       }
     } else if (isLater({ clock, origin }, latest)) {
@@ -149,7 +150,7 @@ export class CausalWrites {
     } else if (isFirm || this.isOpen(latest) || isSameWrite({ clock, origin }, latest)) {
       this.answerWith(latest, request, bucket, context, clock);
     } else {
-      const why = 'an earlier write to the key has a later timestamp';
+      const why = 'the key was already written with a later timestamp than that of this write';
       this.refuse(request, bucket, latest.clock, why);
     }
   }

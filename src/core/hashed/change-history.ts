@@ -101,14 +101,14 @@ export class ChangeHistory {
         const changes = changesFor(follow, found);
         host.requests.answer(request, followed(host, [bucket], found.upTo, changes));
       } else if (commitPoint <= after && after < last) {
-        const why = 'the log entries are not committed on this server yet';
+        const why = 'the changes that the watch needs are not yet committed on this server';
         host.requests.refuse(request, NO_LOG, Code.Unavailable, why);
       } else
         host.requests.refuse(
           request,
           NO_LOG,
           Code.Compacted,
-          'this server does not hold the replicated log with the requested changes',
+          'this server does not have the changes that the watch needs to resume',
         );
     });
   }

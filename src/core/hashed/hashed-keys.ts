@@ -38,8 +38,9 @@ const EMPTY = new Uint8Array(0);
 
 /**
  * Executes admitted operations on the hashed keys of one log, as `OrderedSpaces` does for ordered
- * keys. Reads see the committed state. Conditions see all logged entries, as the log order
- * requires. A result that depends on an uncommitted entry is sent when that entry commits.
+ * keys. Reads see only committed entries. The condition of a write also sees uncommitted ones,
+ * because the write will be applied after them. A result that depends on an uncommitted entry is
+ * sent when that entry commits.
  */
 export class HashedKeys {
   readonly feed: LogFeed;
@@ -141,8 +142,9 @@ export class HashedKeys {
   }
 
   private write(request: number, operation: Operation): void {
-    // Logs the delete of an expired value first. A damaged record is ignored here, because an
-    // unconditional set may replace it. Other writes read it again below, and fail there.
+    // If the key's value has expired, logs its delete first. `guarded` ignores a damaged record
+    // here, because an unconditional set may overwrite it. A write that needs the record reads it
+    // again below, and fails there.
     if (this.expiry.mayBeDue(operation.key)) {
       this.host.integrity.guarded(() => this.records.endWhatIsDue([operation.key]));
     }
@@ -172,21 +174,21 @@ export class HashedKeys {
   }
 
   /**
-   * Returns the condition to check. `IfMissing` becomes no condition if the record is damaged
-   * beyond repair, and `IfAbsent` otherwise.
+   * Returns the condition to check. `IfMissing` means "write if the key is absent or its value is
+   * damaged beyond repair". So it becomes `None` for such a value, and `IfAbsent` otherwise.
    */
   private conditionOf({ key, condition }: Operation): ConditionKind {
     if (condition !== ConditionKind.IfMissing) return condition;
     if (this.records.isLost(key, false)) return ConditionKind.None;
-    // Reads the value only to throw if it is damaged. Checking the condition would not read a large
-    // value.
+    // The result is unused: this read throws if the value is damaged. The check of the condition
+    // would not notice that, because it does not load a large value.
     this.records.newest(key);
     return ConditionKind.IfAbsent;
   }
 
   /**
-   * Logs the sum instead of the increment, so every replica stores the same value, and a retry
-   * finds the sum in the table of request results.
+   * Adds to a counter. The entry holds the new total, not the increment, so every replica stores
+   * the same value, and a retry can be answered with that total.
    */
   private add(request: number, operation: Operation): void {
     const { key, ttlMs } = operation;
@@ -197,8 +199,8 @@ export class HashedKeys {
     const ifNotNegative = operation.condition === ConditionKind.IfNotNegative;
     const sum = sumOf(record && bare(record), fromDecimal(operation.value) ?? 0, ifNotNegative);
     if (typeof sum !== 'number') {
-      // The refusal may reveal that the value has expired, so the delete is logged first. The value
-      // can then never reappear (TTL).
+      // If the value has expired, the refusal may tell the client so. Its delete is therefore
+      // logged first, so that a later primary with a slower clock cannot return it again (TTL).
       this.records.endWhatIsDue([key]);
       this.refuseFor(request, operation, sum.code, sum.detail);
       return;
@@ -297,7 +299,10 @@ export class HashedKeys {
     this.serving.answerAtCommit(request, operation, entry);
   }
 
-  /** Refuses a write because of the state of its key, once that state is committed. */
+  /**
+   * Refuses a write because of its key's current value or version. If that comes from an
+   * uncommitted entry, the refusal is sent when the entry commits.
+   */
   private refuseFor(
     request: number,
     operation: Operation,

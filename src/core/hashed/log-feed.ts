@@ -19,11 +19,11 @@ import type { HashedLog } from './hashed-log.js';
  * needs no disk read.
  */
 const KEPT_MS = 10_000;
-/** The prefix under which all watchers are indexed: this feed does not separate namespaces. */
+/** `Watchers` groups watchers by namespace prefix. This feed puts all of them into one group. */
 const ALL = '';
 const NO_PREVIOUS =
-  'previous values of these keys are not logged; watch without them, or use a namespace that was ' +
-  'created with --previous or --kind ordered';
+  'the watch asks for previous values, but this namespace does not keep them; watch without ' +
+  '`previous`, or use a namespace that was created with --previous or --kind ordered';
 
 /**
  * Serves the changes of one log to watchers of hashed keys, at its primary (W1). The replicated log
@@ -75,14 +75,16 @@ export class LogFeed {
         host.requests.refuse(request, state.id, Code.Unavailable, why);
         return;
       }
-      const why = `bucket ${bucket} no longer has the changes that the watch needs to resume`;
+      const why =
+        'the watch cannot resume, because the cluster no longer has the changes since its ' +
+        `position (in bucket ${bucket})`;
       host.requests.refuse(request, state.id, Code.Compacted, why);
       return;
     }
     if (place.after > after) {
-      // After a split or merge, the new log's sequences may start above the end of the former one.
-      // The answer moves the watcher over that gap, but only for these buckets, because others may
-      // be at another position.
+      // After a split or merge, the positions of the new log may start higher than those of the old
+      // log ended. An empty answer advances the watcher to that start. It applies only to
+      // `place.buckets`, because the watcher may have another position in other buckets.
       host.requests.answer(request, followed(host, place.buckets, place.after, []));
       return;
     }
@@ -106,8 +108,8 @@ export class LogFeed {
   }
 
   /**
-   * Passes a committed entry to the watchers. Call before the two-phase commit drops its intent
-   * entry, which has the transaction's writes.
+   * Passes a committed entry to the watchers. The entry that ends a two-phase commit has no writes,
+   * which are in its earlier intent entry. So call this before the participant drops that intent.
    */
   onCommitted(entry: Entry): void {
     if (!this.isWatched) return;
@@ -131,7 +133,10 @@ export class LogFeed {
     if (!watchers.any && host.now - this.askedMs > KEPT_MS) this.end();
   }
 
-  /** Drops the kept changes, and routes waiting requests again, so they reach the next primary. */
+  /**
+   * Drops the changes cached for watchers. Waiting requests are routed again, so that they reach
+   * the new primary if there is one.
+   */
   end(): void {
     this.askedMs = -Infinity;
     for (const { request, operation } of this.watchers.end())
@@ -146,8 +151,9 @@ export class LogFeed {
   }
 
   /**
-   * Lower bound of the versions of all changes after the commit point. Versions grow along the log,
-   * except that an unresolved transaction may commit with a version as low as that of its vote.
+   * The lowest version that a change can have which is not committed yet. That is usually the
+   * version of the next entry, but an open two-phase commit may still use the older version that
+   * this log proposed when it voted.
    */
   private get oldestOpen(): Version {
     const { version, commitPoint, prepared } = this.primary.state;

@@ -73,10 +73,9 @@ export class ReplacedValues {
       const record = this.recordOf(key);
       if (record !== undefined) bytes += bare(record).length;
       if (bytes <= LIMITS.setrBytes) continue;
-      const most = `at most ${LIMITS.setrBytes} bytes`;
       return (
-        'this namespace keeps previous values, so one multi-key write (setr) may overwrite ' +
-        `${most}; nothing was written`
+        `the multi-key write (setr) would overwrite more than ${LIMITS.setrBytes} bytes, the ` +
+        'limit in a namespace created with --previous; nothing was written; write fewer keys'
       );
     }
     return '';

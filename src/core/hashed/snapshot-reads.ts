@@ -137,8 +137,8 @@ export class SnapshotReads {
     for (const reading of this.readings) {
       if (this.host.now < reading.deadlineMs) continue;
       const why =
-        'a server that holds some of the keys did not answer, or the keys changed too often ' +
-        'to be read at one instant';
+        'the multi-key read (getr) timed out: a server that holds some of the keys did not ' +
+        'answer, or the keys changed too often to be read at one instant';
       this.remove(reading);
       this.host.requests.refuse(reading.request, NO_LOG, Code.Unavailable, why);
     }

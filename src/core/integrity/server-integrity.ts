@@ -32,8 +32,8 @@ export class ServerIntegrity implements Integrity {
   /** True if parked operations can be retried, because their damaged records were replaced. */
   isRetryDue = false;
   /**
-   * For each bucket, the id of the last disk task that started before its records were deleted
-   * here. Damage that such tasks report is ignored.
+   * For each bucket that this server has deleted, the id of the last disk task started before the
+   * deletion. Damage that tasks up to this id report is ignored, because those records are gone.
    */
   private readonly forgottenAt = new Map<BucketId, number>();
 
@@ -79,8 +79,8 @@ export class ServerIntegrity implements Integrity {
   }
 
   /**
-   * Starts repairs for the damaged records that a read found, unless their bucket was deleted here
-   * since. Returns the state of the last repair.
+   * Starts a repair for each damaged record that a disk read found, unless this server has deleted
+   * the record's bucket since. Returns the repair state of the last such record, or `NO_DAMAGE`.
    */
   noteAll(read: Completion): Damage {
     const errors = read.type === 'damaged' ? [read.error] : ('damage' in read && read.damage) || [];
@@ -109,7 +109,8 @@ export class ServerIntegrity implements Integrity {
     const { outlook, key } = damage;
     if (outlook !== 'lost') {
       this.isRetryDue ||= outlook === 'replaced';
-      const why = 'a record is damaged on this server, and is fetched from another replica';
+      const why =
+        'this server is still replacing a damaged record with a copy from another replica';
       host.parking.add(request, operation, at, Code.Unavailable, why);
       return;
     }
@@ -119,7 +120,7 @@ export class ServerIntegrity implements Integrity {
     host.requests.refuse(request, at, isLogged ? Code.AlreadyResolved : Code.Damaged, why);
   };
 
-  /** Call when the records of the bucket are deleted here. */
+  /** Call when this server deletes its copy of the bucket. */
   readonly onForgotten = (bucket: BucketId): void => {
     this.forgottenAt.set(bucket, this.callbacks.lastToken());
     this.repair.onForgotten(bucket);

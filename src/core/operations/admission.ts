@@ -29,8 +29,8 @@ import type { WaitingForCommit } from './waiting-for-commit.js';
 import { WritePauses } from './write-pauses.js';
 
 /**
- * Limit on the bytes of uncommitted `expire` entries. An `expire` request is small, but logs the
- * whole value again, so the limits on requests do not bound these.
+ * Limit on the bytes of uncommitted entries of `expire`, which changes a key's TTL. Such a request
+ * is small, but its entry repeats the whole value, so limits on request sizes do not bound them.
  */
 const KEPT_VALUE_BYTES = 8 * 1024 * 1024;
 const ENDS = wait('the servers are reorganizing the data that the request needs');
@@ -74,8 +74,8 @@ export class Admission implements Gates {
   /** For each waiting range read, the two-phase commits that were unresolved when it arrived. */
   private readonly awaited = new Map<number, { sinceMs: number; names: readonly string[] }>();
   /**
-   * Bytes of the `expire` entries logged since all such entries were last committed, and the
-   * sequence of the newest.
+   * Tracks `expire` entries for `KEPT_VALUE_BYTES`. `bytes` is their total size since the last time
+   * that all were committed. `last` is the log position of the newest.
    */
   private readonly kept = { bytes: 0, last: 0 };
   /** True while a read waits for the replicas to confirm that this server is still the primary. */
@@ -88,8 +88,8 @@ export class Admission implements Gates {
   ) {}
 
   /**
-   * Runs the admission checks (gates) for the operation's kind, and returns true if it may execute
-   * now. `space`: its ordered namespace, if any.
+   * Runs the admission checks (gates) for the operation's kind, and returns true if the operation
+   * may execute now. `space` is the ordered namespace of its keys, if they are in one.
    */
   admits(request: number, operation: Operation, space?: Space): boolean {
     const { gates } = TRAITS[operation.kind];
@@ -129,9 +129,9 @@ export class Admission implements Gates {
   }
 
   /**
-   * Parks or answers an operation that failed a check. Unless it waits for a key, it leaves the
-   * lock queues of its keys. There it would block transactions, and thus a split or merge of the
-   * log that it may be waiting for.
+   * Parks or answers an operation that failed a check. The operation also gives up its place in the
+   * queues for locked keys, unless it waits for a key. Keeping that place would block transactions,
+   * and they would block a split or merge of the log that the operation may be waiting for.
    */
   private stop(request: number, operation: Operation, stop: Stop): void {
     const { host, serving } = this;
@@ -156,9 +156,9 @@ export class Admission implements Gates {
   }
 
   /**
-   * Makes the operation wait until its records are fetched from a slow disk. This comes before the
-   * checks that reserve anything. Even a write that reads nothing waits, because applying its entry
-   * would block the commit of all later ones.
+   * Makes the operation wait until its records are loaded from a slow disk into memory. Even a
+   * write that reads nothing waits, because applying it would otherwise block on the disk, and
+   * delay all later commits. This check runs before those that reserve something, such as quota.
    */
   private coldRows(operation: Operation, space?: Space): Verdict {
     const { store, fetches } = this.host;
@@ -175,9 +175,9 @@ export class Admission implements Gates {
   }
 
   /**
-   * Keeps a client's calls in order: its earlier writes (`after`) must be in this log, and for a
-   * read also committed (D8). An aborted `setr` does not count, because its client may repeat it
-   * under a new number.
+   * Keeps a client's calls in order (D8). The earlier writes that the operation lists in `after`
+   * must already be in this log, and a read also waits for their commit. An aborted `setr` counts
+   * as missing, because the client may still send it again as a new request.
    */
   private callOrder(operation: Operation): Verdict {
     const { client, after, kind } = operation;
@@ -202,9 +202,9 @@ export class Admission implements Gates {
   private updateTurn(request: number, { key, isQueued, timeoutMs }: Operation): Verdict {
     const { host, turns } = this;
     if (!isQueued || isOverdue(host.now - host.parking.sinceMs(request), timeoutMs)) return PROCEED;
-    // Checked before the key's lock, so that the reason for waiting stays the same. Parked
-    // operations are grouped by reason, and each transaction on the key would otherwise move them
-    // all.
+    // The turn is checked before the key's lock, so that a queued update keeps one reason for
+    // waiting. Parked operations are grouped by reason, so otherwise every transaction that locks
+    // the key would move all queued updates to another group.
     if (turns.isTaken(key))
       return wait('the update is queued behind other updates of the key', key, Code.Conflict);
     // Checks the lock and the lease before the read takes its turn. If it had to wait for them
@@ -237,7 +237,7 @@ export class Admission implements Gates {
   private openLog({ kind }: Operation): Verdict {
     if (this.primary.writable) return PROCEED;
     if (this.primary.isClosed) return ENDS;
-    const what = isRead(kind) ? 'to agree that a value has expired' : 'for a write';
+    const what = isRead(kind) ? 'to delete an expired value, as the read requires' : 'for a write';
     return wait(`there are too few in-sync replicas ${what}`, undefined, Code.NotEnoughReplicas);
   }
 
@@ -249,15 +249,18 @@ export class Admission implements Gates {
     const { client, clientSequence, firstEpoch } = operation;
     if (client === '') return PROCEED;
     if (client === LOST_REQUESTS.client) {
-      return refuse(Code.Invalid, 'this client id is reserved; use 16 random bytes');
+      return refuse(
+        Code.Invalid,
+        'the request has a client id that kvs reserves; use 16 random bytes as the id',
+      );
     }
     const first = this.primary.state.dedup.lookup(client, clientSequence);
     if (first === 'resolved') {
       return { ...refuse(Code.AlreadyResolved, RESOLVED), version: clientSequence };
     }
-    // After `--accept-data-loss`, an earlier attempt may have committed in the lost part of the
-    // log. So a retry from before the loss is refused, unless the log still records that it
-    // committed.
+    // If an operator gave up part of the log (`--accept-data-loss`), an earlier attempt may have
+    // committed in that part. So the retry of a write that was first sent before the loss is
+    // refused, unless the remaining log shows that the write committed.
     if ((first === 'new' || !first.committed) && this.mayPrecedeLoss(operation)) {
       return refuse(Code.StaleEpoch, firstEpoch > 0 ? BEFORE_LOSS : SOON_AFTER_LOSS);
     }
@@ -275,8 +278,8 @@ export class Admission implements Gates {
   }
 
   /**
-   * Makes an `expire` wait while too many bytes of such entries are uncommitted, because each logs
-   * a whole value.
+   * Makes an `expire` (a change of TTL) wait while the uncommitted `expire` entries exceed
+   * `KEPT_VALUE_BYTES`. Each of them repeats a whole value.
    */
   private keptValues(operation: Operation): Verdict {
     const { bytes, last } = this.kept;
@@ -298,14 +301,15 @@ export class Admission implements Gates {
     return this.host.quotas.admit(request, operation);
   }
 
-  /** A log that is about to be split or merged starts no operation that involves other logs. */
+  /** Delays operations that involve other logs while this log is about to be split or merged. */
   private endingLog(): Verdict {
     return this.primary.isEnding ? ENDS : PROCEED;
   }
 
   /**
-   * Waits while a transaction locks one of the keys. An operation on several keys also queues for
-   * them, so that later transactions cannot starve it by locking them alternately (T1).
+   * Makes the operation wait while a transaction locks one of its keys. A multi-key operation also
+   * joins a queue for each key. Otherwise later transactions could starve it, by always holding at
+   * least one of the keys (T1).
    */
   private locks(request: number, operation: Operation, only?: Key): Verdict {
     const { reads, writes, isQueued } = operation;
@@ -330,7 +334,7 @@ export class Admission implements Gates {
     const holder = participant.locks.holder(key);
     if (holder === undefined) return PROCEED;
     participant.hasten(holder);
-    return wait('a distributed transaction has locked the key', key);
+    return wait('the key is locked by a multi-key write (setr) that has not finished yet', key);
   }
 
   /**
@@ -345,8 +349,9 @@ export class Admission implements Gates {
   }
 
   /**
-   * A range read waits for the transactions that were logged before it arrived, because its client
-   * may already have seen their outcome. It does not wait for later ones, which could starve it.
+   * Makes a scan or count wait for the two-phase commits that were open when it arrived, because
+   * the client may already know that they committed. Later ones are ignored, or the read could
+   * starve.
    */
   private earlierTransactions(request: number): Verdict {
     const { intents } = this.primary.state;
@@ -358,7 +363,7 @@ export class Admission implements Gates {
     }
     this.awaited.set(request, { sinceMs: known?.sinceMs ?? this.host.now, names });
     for (const name of names) this.serving.participant.hasten(name);
-    return wait('a distributed transaction is not resolved yet');
+    return wait('an earlier multi-key write (setr) has not finished yet');
   }
 
   /** Without the lease, another primary may have acknowledged newer writes (D1). */
@@ -371,16 +376,16 @@ export class Admission implements Gates {
   }
 
   /**
-   * True while writes of the key must wait: for a multi-key read (`WritePauses`), or because too
-   * many replaced values are uncommitted (`ReplacedValues`).
+   * True while writes of the key must wait: for a multi-key read (`WritePauses`), or because
+   * uncommitted entries hold too many old values for watchers (`ReplacedValues`).
    */
   isPaused(key: Key): boolean {
     return this.pauses.on(key, this.host.now) || this.serving.replaced.delays(key);
   }
 
   /**
-   * Queues the operation for its keys. A retry replaces its earlier attempt in the queues, and that
-   * attempt is answered with "still queued".
+   * Adds the operation to the queues of those waiting for its locked keys. A retry takes the place
+   * of its earlier attempt, which gets the answer "still queued".
    */
   private enqueue(request: number, operation: Operation, keys: readonly Key[]): void {
     const { host, primary } = this;
@@ -450,8 +455,8 @@ function hasEffect(write: Entry | DedupResult): boolean {
 
 function storesData(operation: Operation): boolean {
   const { kind, ordered, writes } = operation;
-  // These two need space although they carry no value: an `expire` stores the old value again, and
-  // a lease is a record.
+  // An `expire` and the grant of a lease carry no value, but still need disk space: `expire` stores
+  // the old value again, and a lease is stored as a record.
   if (kind === OperationKind.Expire || ordered?.type === 'grant') return true;
   const puts = ordered ? putsOf(ordered) : writes ? changesOf(operation) : [operation];
   return puts.some(({ value }) => value !== null);

@@ -22,10 +22,11 @@ import { Gate } from '../common/operation-kinds.js';
 /** After a pause, a log commits for this multiple of its length before it pauses again. */
 const REST = 3;
 const MOVED_ON =
-  'the snapshot is not consistent: the servers took too long to agree on its time, and ' +
-  'writes were committed meanwhile';
+  "the servers took too long to agree on one instant for the backup's snapshot, and writes " +
+  'changed the data meanwhile';
 const RESTING =
-  'a server has just paused writes for another snapshot, and cannot pause them again yet';
+  'the backup has to wait a moment, because a server has just paused writes for a snapshot, ' +
+  'and lets them run before it pauses them again';
 
 interface Pause {
   readonly id: string;
@@ -210,7 +211,9 @@ export class LogSnapshots {
       const noted = damage.filter((one) => !isAlone(one)).map((one) => host.integrity.note(one));
       const isHere = host.view.rows[bucket]?.replicas.includes(host.self) === true;
       if (isHere && noted.some((one) => one.outlook === 'repairing')) {
-        const why = 'records of the snapshot are damaged, and are fetched from another replica';
+        const why =
+          "the server is still replacing damaged records of the backup's snapshot with copies " +
+          'from another replica';
         host.parking.add(request, operation, NO_LOG, Code.Unavailable, why);
       } else if (completion.type === 'scanned' && noted.every((one) => one.outlook === 'lost')) {
         const result = Result.page(host, bucket, completion.records);

@@ -31,7 +31,8 @@ import { OrderedAccess } from './ordered-access.js';
 import { UncommittedRequests } from './uncommitted-requests.js';
 import { WaitingForCommit } from './waiting-for-commit.js';
 
-const TOO_FEW = 'the write has reached fewer replicas than it needs to be committed';
+const TOO_FEW =
+  'the write is stored on too few replicas to be confirmed, so it may or may not last';
 
 /** A primary together with the `Serving` that handles the operations on its log. */
 export type ServedPrimary = Primary<Serving>;
@@ -105,8 +106,8 @@ export class Serving {
   }
 
   /**
-   * Logs an entry under the next sequence. Every entry of a primary is made here. Throws
-   * DamagedBucket or EntryTooLarge, and then logs nothing.
+   * Creates an entry and appends it to the log. All entries of a primary are created here. If this
+   * throws (DamagedBucket or EntryTooLarge), nothing is logged.
    */
   log(
     kind: EntryKind,
@@ -159,8 +160,9 @@ export class Serving {
     if (kind === EntryKind.Digest) this.host.integrity.onDigestEntry(this.primary.state, entry);
     this.hashed.onCommitted(entry);
     this.ordered.onCommitted(entry);
-    // Lets the next queued `update` of each written key proceed. This must come before the
-    // participant unlocks the keys, because that retries the queued updates.
+    // Contending `update` calls read a key one at a time, and a committed write ends the current
+    // turn. End it before the participant unlocks the keys, because unlocking retries the waiting
+    // updates.
     const passed = this.admission.turns.any ? this.endTurns(entry) : null;
     this.participant.onCommitted(entry);
     this.coordinator.onCommitted(entry);
@@ -168,23 +170,23 @@ export class Serving {
       const { request, operation, result } = one;
       if (result === 'written') this.answerWritten(request, operation, entry);
       else if (result === 'again') this.host.requests.slices.route(request, operation);
-      // Reports a failed condition, now that the entry that it was checked against is committed.
-      // That is a read and needs the lease, because another primary may have written the key
-      // since (D1).
+      // The write's condition failed against this entry, which is now committed, so the failure can
+      // be reported. Like a read, that needs the primary's lease, because a newer primary may have
+      // written the key since (D1).
       else if (this.admission.mayAnswer(request)) this.host.requests.answer(request, result);
       else this.host.requests.route(request, operation);
     }
     if (passed?.length) this.host.parking.retry(this.primary.state.id, passed);
     this.ordered.forget(entry);
     if (this.replaced.onCommitted(entry)) this.host.parking.retry(this.primary.state.id);
-    // Logs the End entry of a split or merge now, not with the next tick, because clients are
-    // blocked until the new logs start.
+    // If the log is being split or merged, closes it now instead of at the next tick, because
+    // writes are blocked until the new logs start.
     if (this.primary.isEnding) this.endLog();
   }
 
   /**
-   * Lets the next queued `update` read each key that the committed entry wrote. Returns the keys
-   * for which an update had its turn.
+   * Contending `update` calls read a key in turns (see `UpdateTurns`). Ends the current turn of
+   * each key that the committed entry wrote, and returns the keys that had one.
    */
   private endTurns(entry: Entry): Key[] {
     if (entry.kind === EntryKind.Intent || entry.kind === EntryKind.Forget) return [];
@@ -229,8 +231,8 @@ export class Serving {
   }
 
   tick(): void {
-    // Retries parked operations before clients' leases expire below, because a parked renewal
-    // arrived in time.
+    // Retries parked operations first, because one may renew a client's lease. That renewal arrived
+    // in time, so it must run before `ordered.tick` expires the lease.
     this.admission.tick();
     this.records.expiry.keepPace(() => this.records.sweep());
     this.hashed.clears.tick();
@@ -242,8 +244,8 @@ export class Serving {
   }
 
   /**
-   * Returns the users that have nearly used up their share of this log's deduplication table. Some
-   * are identified by a tag, not by name.
+   * Returns the users that have nearly used up their share of this log's table for deduplicating
+   * retries. A user appears as a hash of its name (see `tagOf`).
    */
   nearlyFull(): Usage[] {
     return this.primary.state.dedup.owners.nearlyFull();
@@ -253,7 +255,10 @@ export class Serving {
     return [this.primary.state.dedup.owners, ...this.participant.shares, ...this.ordered.shares];
   }
 
-  /** Returns the position of the newest change in the feed that a watch reads; 0 if unknown. */
+  /**
+   * Returns the position of the newest change that this watch request could receive: a log position
+   * for hashed keys, or a revision for an ordered namespace. 0 if unknown.
+   */
   newestChangeFor({ kind, key }: Operation): number {
     if (kind === OperationKind.Follow) return this.primary.state.commitPoint;
     return this.ordered.rows.knownRevision(placedPart(key));
@@ -275,7 +280,10 @@ export class Serving {
     this.note(EntryKind.End);
   }
 
-  /** Steps down. Waiting requests are routed to the new primary, which has their outcome (D4). */
+  /**
+   * Call when this server stops being the primary. Requests that wait for a commit are routed to
+   * the new primary, which knows whether their entries survived (D4).
+   */
   end(): void {
     for (const { request, operation } of this.waits.drain())
       this.host.requests.reroute(request, operation);

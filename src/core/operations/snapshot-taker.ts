@@ -15,7 +15,7 @@ import type { LogRow, View } from '../view/view.js';
 
 /** A pause has to outlast one round. It may last this multiple of the measured one. */
 const PAUSE_ROUNDS = 2;
-const CHANGED = 'the cluster view has changed while the snapshot was taken';
+const CHANGED = "the cluster's configuration changed while the backup's snapshot was being taken";
 
 /**
  * One attempt to take a snapshot of all logs at one instant (B1). Any server can run it.

@@ -27,7 +27,10 @@ type ChangesRequest = Extract<OrderedRequest, { type: 'changes' }>;
 
 /** Estimated memory of a cached previous version, excluding its keys and values, bytes. */
 const VERSION_BYTES = 600;
-/** Placeholder for a previous version that is compacted, or does not fit into the answer. */
+/**
+ * Sent in place of a key's previous version that the history no longer has, or that does not fit
+ * into the answer.
+ */
 const UNKNOWN = { value: null, created: 0, modified: 0, writes: 0, lease: 0 } as const;
 
 /** Serves the committed transactions of a log's ordered namespaces to their watchers (W1). */
@@ -35,8 +38,8 @@ export class ChangeFeed {
   private readonly watchers: Watchers;
   private readonly lagging: LaggingWatchers;
   /**
-   * Cache from a recently sent version of a key to the version that it replaced, shared by all
-   * watchers.
+   * Maps each recently sent version of a key to the version that it replaced, so that this is
+   * looked up only once for all watchers.
    */
   private readonly replaced: CachedMap<KeyVersion, KeptVersion>;
 
@@ -91,7 +94,10 @@ export class ChangeFeed {
     }
   }
 
-  /** Call when the namespace was deleted. Its watchers are routed again, which refuses them. */
+  /**
+   * Call when the namespace was deleted. Its waiting watch requests go back to the router, which
+   * refuses them.
+   */
   forget(prefix: Key): void {
     const { slices } = this.host.requests;
     for (const { request, operation } of this.watchers.forget(prefix))
@@ -105,8 +111,9 @@ export class ChangeFeed {
   }
 
   /**
-   * Returns the revision after which a watcher needs the history. That is its position, or a later
-   * one if the compacted revisions in between are known not to have changed its keys.
+   * Returns the revision after which the watch starts, normally the watcher's position. If the
+   * history from there is already deleted (compacted), skips the deleted revisions that are known
+   * not to have changed the watched keys, so that the watch need not fail.
    */
   private startOf(space: Space, { range, after }: ChangesRequest): Revision {
     const { compacted } = this.spaces.rows.stateOf(space, true);
@@ -119,12 +126,15 @@ export class ChangeFeed {
     const state = this.spaces.rows.stateOf(space, true);
     const { revision, gaps } = state;
     const start = this.startOf(space, asked);
-    // A restore from a backup skips the revisions that may have been lost. A watcher whose position
-    // is in such a gap has seen transactions that no longer exist.
+    // After a restore from a backup, the revision jumps ahead, over the numbers that writes after
+    // the backup may have used. A watcher positioned in such a gap has seen writes that no longer
+    // exist.
     const isLost = gaps.some(({ after, end }) => start > after && start < end - 1);
     if (isLost || start < watchableAfter(state)) {
       const oldest = readableFrom(state, start);
-      const why = `the changes of revision ${start + 1} were compacted; watch after ${oldest}`;
+      const why =
+        `the watch needs the changes of revision ${start + 1}, which are no longer in the ` +
+        `history (compacted); a new watch can start after revision ${oldest}`;
       this.host.requests.refuse(request, this.log.id, Code.Compacted, why, oldest);
       return;
     }
@@ -144,7 +154,10 @@ export class ChangeFeed {
     else this.search({ ...watcher, after: first - 1 }, revision);
   }
 
-  /** Parks a watcher that is up to date, or reports progress if its wait has expired. */
+  /**
+   * Parks a watcher that is up to date. If its long poll has already expired, answers with the
+   * newest revision and no changes instead.
+   */
   private wait(watcher: Watcher, newest: Revision): void {
     if (this.host.now < watcher.untilMs) this.watchers.add(watcher, newest);
     else this.spaces.answer(watcher.request, watcher.space, answerAt(newest));
@@ -163,16 +176,17 @@ export class ChangeFeed {
   }
 
   /**
-   * Adds the previous versions to a change, if the watcher wants them. An expiring lease may delete
-   * more values than fit into an answer; the client then reads the rest itself.
+   * Adds the keys' previous versions to a change, if the watcher asked for them. Values that do not
+   * fit into the answer are omitted, and the client reads them itself. That can happen when a lease
+   * with many keys expires.
    */
   private shownTo({ space, wantsPrevious }: Watcher, change: Change): Change {
     if (!wantsPrevious) return change;
     const { revision, block = 0 } = change;
     if (revision <= this.spaces.rows.stateOf(space, true).compacted) {
-      // The previous values are compacted, so placeholders are sent for the keys that had one. A
-      // key created in this revision may have had one, too: a transaction can delete and recreate
-      // it.
+      // The history no longer has the previous values, so each key that had one gets a placeholder.
+      // Even a key created in this revision may have had one, because a transaction can delete a
+      // key and create it again.
       const replacing = change.versions.filter(({ key, created }) => {
         return created !== revision || this.former.existedBefore(space, { revision, block }, key);
       });

@@ -32,11 +32,11 @@ type StepOf<T extends Step['type']> = Extract<Step, { type: T }>;
 const NO_VERSIONS: readonly KeyVersion[] = [];
 const WITHOUT_VALUES = { limit: 0, keysOnly: true } as const;
 const READS_TOO_MUCH =
-  'the transaction reads more than 3 MiB, with the values that its writes replace; nothing was ' +
-  'changed; read less, or write without returning these values (`previous: false`)';
+  'the transaction reads more than 3 MiB, counting the old values that its writes return; ' +
+  'nothing was changed; read less, or give the writes the option `previous: false`';
 const RETURNS_TOO_MANY =
-  `a delete returns at most ${LIMITS.orderedKeys} keys; nothing was changed; ` +
-  'delete the range without its previous values, and read them at the revision before';
+  `the delete would have to return more than ${LIMITS.orderedKeys} deleted entries; nothing was ` +
+  'changed; give the delete the option `previous: false`, so that it returns none';
 /** A key counts as listed once for each of this number of bytes. */
 const LISTED_BYTES = 512;
 /** A server can drop larger results of a write while it lacks memory, and read them again. */
@@ -224,7 +224,7 @@ export class Evaluation {
     const { key, ttlMs = 0, keepsValue = false, keepsLease = false } = step;
     if (before === undefined && (keepsValue || keepsLease)) {
       const why =
-        "the put should keep the key's current value or lease, but the key does not exist";
+        "the put asks to keep the key's current value or lease, but the key does not exist";
       return this.refuse(Code.KeyNotFound, why);
     }
     const value = keepsValue ? this.base.whole(before!).value! : step.value;

@@ -132,7 +132,7 @@ export class FormerVersions {
     if (!this.isServed(space) || revision <= this.rows.stateOf(space, true).trimmed) return;
     throw new DamagedBucket(
       space.bucket,
-      `the history of the namespace has lost the transaction of revision ${revision}`,
+      `the transaction of revision ${revision} is missing from the namespace's stored history`,
     );
   }
 

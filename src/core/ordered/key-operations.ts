@@ -47,8 +47,8 @@ export class KeyOperations {
     }
     const { lease } = version;
     const ttlMs = lease === 0 ? 0 : this.leases.timeLeft(space, lease);
-    // Reads the key again, because `peek` does not copy, and `timeLeft` may have reused the value's
-    // memory.
+    // `peek` returns the store's own buffer, which `timeLeft` may have overwritten. So a key with a
+    // lease is read again.
     const valid = lease === 0 ? version : this.spaces.rows.peek(space, key, true)!;
     const value = operation.keysOnly ? NO_BYTES : valid.value;
     const result = Result.read(this.host, space.bucket, value, version.modified);
@@ -96,8 +96,8 @@ export class KeyOperations {
   }
 
   /**
-   * Returns the condition to check. `IfMissing` becomes no condition if the value is damaged beyond
-   * repair, and `IfAbsent` otherwise.
+   * Returns the condition to check. `IfMissing` means "write if the key is absent or its value is
+   * damaged beyond repair". So it becomes `None` for such a value, and `IfAbsent` otherwise.
    */
   private conditionOf({ condition }: Operation, space: Space, key: Key): ConditionKind {
     if (condition !== ConditionKind.IfMissing) return condition;
@@ -105,8 +105,8 @@ export class KeyOperations {
     const { apartBytes = 0, revision = 0 } = rows.formerOf(space, newestRow(key)) ?? {};
     if (apartBytes === 0) return ConditionKind.IfAbsent;
     if (rows.isLost(space, valueRow(key, revision))) return ConditionKind.None;
-    // Reads the value only to throw if it is damaged. Checking the condition would not read a large
-    // value.
+    // The result is unused: this read throws if the value is damaged. The check of the condition
+    // would not notice that, because it does not load a large value.
     rows.newest(space, valueRow(key, revision));
     return ConditionKind.IfAbsent;
   }
@@ -129,8 +129,7 @@ export class KeyOperations {
     space: Space,
     { revision, committed: hasChanged }: DedupResult,
   ): Result {
-    // Looks up the version that the write replaced. It is reported as 0 if that revision is
-    // compacted.
+    // Looks up the version that the write replaced. Reports 0 if the history no longer has it.
     const key = keyWithin(space.prefix, operation.key);
     const before = hasChanged
       ? this.former.at(space, key, revision - 1, undefined, true)
@@ -140,10 +139,16 @@ export class KeyOperations {
     return this.resultOf(space, Code.Ok, isDeleted, revision, previous);
   }
 
-  /** Refuses a write because of the key's version, once that version is committed. */
+  /**
+   * Refuses a write whose condition failed. If the key's version comes from an uncommitted entry,
+   * the refusal is sent when that entry commits.
+   */
   private refuse(request: number, operation: Operation, space: Space, version: number): void {
     const { log, host, spaces } = this;
-    const why = `the key's version is ${version}, not ${operation.ifVersion}`;
+    const why =
+      operation.condition === ConditionKind.IfAbsent
+        ? 'the key exists'
+        : `the key's version is ${version}, not ${operation.ifVersion}`;
     const result = this.resultOf(space, Code.ConditionNotMet, false, version, 0, why);
     const pending = spaces.rows.pendingAt(space, newestRow(keyWithin(space.prefix, operation.key)));
     if (pending > 0) log.awaits(pending, request, operation, result);

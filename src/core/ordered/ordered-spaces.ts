@@ -232,7 +232,8 @@ export class OrderedSpaces implements SpaceWriter {
           request,
           this.log.id,
           Code.Invalid,
-          'this kind of watch request (FOLLOW) is not supported in an ordered namespace',
+          'the request watches hashed keys (`follow`), but the namespace is ordered; send a ' +
+            '`changes` request instead',
         );
         break;
     }
@@ -417,14 +418,15 @@ export class OrderedSpaces implements SpaceWriter {
   private refusalOf(space: Space, ordered: OrderedRequest, revision: Revision): Result | null {
     const refusal = (code: Code, detail: string, version = 0): Result =>
       Object.assign(Result.from(this.host, space.bucket, code), { detail, version });
-    if (ordered.type === 'grant') return refusal(Code.LeaseExists, `lease ${ordered.lease} exists`);
+    if (ordered.type === 'grant')
+      return refusal(Code.LeaseExists, `lease ${ordered.lease} exists already`);
     if (ordered.type === 'revoke') return refusal(Code.LeaseEnded, hasEnded(ordered.lease));
     if (ordered.type !== 'compact') return null;
     if (ordered.revision > revision) {
       return refusal(Code.FutureRevision, isInFuture(ordered.revision, revision), revision);
     }
     const { compacted } = this.rows.stateOf(space, true);
-    const why = `the history before revision ${compacted} is already compacted`;
+    const why = `the history before revision ${compacted} is already deleted (compacted)`;
     return refusal(Code.Compacted, why, compacted);
   }
 
@@ -555,7 +557,7 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   awaitSweep(request: number, operation: Operation, { prefix }: Space): void {
-    const why = 'the keys of a large delete are still being removed';
+    const why = 'the server is still removing the keys of an earlier large delete';
     this.sweeps.hurry(prefix);
     const damage = this.sweeps.stuckAt(prefix);
     if (damage !== null) this.host.integrity.onDamaged(damage, request, operation, this.log.id);

@@ -242,6 +242,8 @@ export function refusalAt(
     return { code: Code.FutureRevision, detail: isInFuture(wanted, newest), version: newest };
   }
   const version = readableFrom(state, wanted);
-  const detail = `revision ${wanted} was compacted; the oldest one that is left is ${version}`;
+  const detail =
+    `revision ${wanted} is no longer in the namespace's history (compacted); the next ` +
+    `revision that can be read is ${version}`;
   return { code: Code.Compacted, detail, version };
 }

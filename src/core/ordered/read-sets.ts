@@ -9,7 +9,8 @@ export const RESERVED_MS = 5000;
 const MOST_SETS = 32;
 
 /** Reason for users why a write waits. */
-export const RESERVED = 'the write waits for another transaction that reads its keys';
+export const RESERVED =
+  'another transaction has reserved the keys while it reads them, and has not finished yet';
 
 /** The keys that a transaction may read or write. */
 interface ReadSet {

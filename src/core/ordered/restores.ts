@@ -35,16 +35,16 @@ import { Gate } from '../common/operation-kinds.js';
 
 /** Reason for users why a request is refused during a restore. */
 export const BEING_RESTORED =
-  'the namespace is being restored; if `kvs-client restore` was interrupted, ' +
-  'run it again with --existing keep, and if `import-etcd` was, run that again';
+  'the namespace is being restored; if the restore was interrupted, repeat its command: ' +
+  '`kvs-client restore FILE --existing keep` or `kvs-client import-etcd ENDPOINTS`';
 
 const OTHER_BACKUP =
   'the namespace holds an unfinished restore of another backup: finish that restore, or delete ' +
   'the namespace';
 
 const AHEAD =
-  "the revision to restore is ahead of the server's clock, and would raise the version " +
-  'numbers in other namespaces; nothing was written; check the clocks of the server and of ' +
+  "the backup's revision is too high: kvs bounds revisions by the time, and this one is " +
+  "ahead of the server's clock; nothing was written; check the clocks of the server and of " +
   'this machine';
 
 /** The rest of a part must wait for the end of a sweep. */
@@ -101,8 +101,8 @@ export class Restores {
     }
     if (isTooLarge(part)) {
       const why =
-        `one request of a restore can carry at most ${LIMITS.orderedKeys} keys, and fewer if ` +
-        'they are large';
+        `a request of the restore has too much data; send at most ${LIMITS.orderedKeys} keys in ` +
+        'each request, and fewer if they are large';
       host.requests.refuse(request, log.id, Code.TooLarge, why);
       return;
     }
@@ -119,8 +119,8 @@ export class Restores {
     const { compacted } = spaces.rows.stateOf(space, false);
     if (isOurs && compacted !== part.oldest) {
       const why =
-        `the namespace holds an unfinished restore from revision ${compacted}, not from ` +
-        `${part.oldest}`;
+        `this restore starts at revision ${part.oldest}, but an unfinished one in the namespace ` +
+        `started at ${compacted}; finish that restore, or delete the namespace`;
       host.requests.refuse(request, log.id, Code.Compacted, why, compacted);
       return;
     }
@@ -192,8 +192,8 @@ export class Restores {
       if (revision < next) continue;
       if (revision > next)
         return (
-          `the restore is out of order: revision ${next} of the backup must come ` +
-          `before ${revision}`
+          `the restore sent revision ${revision} of the backup too early: revision ${next} ` +
+          'must come before it'
         );
       if (state.rangeTombstone !== null && ranges !== undefined) return SWEEPING;
       if (ranges === undefined) this.spaces.write(null, space, versions);

@@ -156,8 +156,8 @@ export function overlay(
 
 /** Reason for users why `select` has no result. */
 export const NO_CURSOR =
-  'the last key of the previous page does not exist at this revision, so the sorted read cannot ' +
-  'continue; name the revision and the last key of the previous page';
+  'the sorted read cannot continue, because its `after` key does not exist at the requested ' +
+  'revision; pass the last key and the revision of the previous page';
 
 /** Reads one page of a range. Returns null if it cannot continue `after` that key. */
 export function* select(

@@ -37,8 +37,8 @@ import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
 
 const CHANGES_TOO_MUCH =
-  'the keys and values that the transaction changes are too large for one entry of the log; ' +
-  'nothing was changed; split the transaction';
+  'the transaction is too large: the keys and values that it changes exceed the size limit of ' +
+  'one write; nothing was changed; split the transaction';
 
 /**
  * The transactions of ordered namespaces (O1). Each is judged when it arrives, against the newest
@@ -182,8 +182,8 @@ export class OrderedTransactions {
         this.spaces.answer(request, space, answerAt(revision, this.answerOf(space, outcome.value)));
       } else {
         const why =
-          'the transaction took effect, but the values that it read are not in the ' +
-          'history any more';
+          'the transaction took effect, but the values that it read cannot be returned, because ' +
+          'they are not in the history any more';
         host.requests.refuse(request, log.id, Code.AlreadyResolved, why);
       }
     });

@@ -20,7 +20,10 @@ import { getOrAdd } from '../common/get-or-add.js';
  */
 const KEPT_CHANGES = 4096;
 
-/** The last transactions of a namespace, or entries of a log, without gaps. */
+/**
+ * Caches the most recent consecutive changes of one ordered namespace, or of one log of hashed
+ * keys.
+ */
 class RecentChanges implements Cache {
   bytes = 0;
   changes: Change[] = [];
@@ -88,12 +91,14 @@ const KEPT_MS = 5000;
 /** For each watched range, at most this many revisions that changed it are remembered. */
 const MOST_NOTED = 128;
 /**
- * One transaction is recorded in at most this many watched ranges that have no waiting request.
- * Further such ranges are dropped, to bound its cost.
+ * Bounds the work for one commit. Its revision is recorded in at most this many idle ranges, which
+ * are watched ranges with no request waiting. Further idle ranges that it changes are dropped from
+ * the index.
  */
 const MOST_IDLE = 256;
 /**
- * Estimated bytes of memory for a watched range with `MOST_NOTED` revisions, excluding its keys.
+ * Estimated bytes of memory for one `WatchedRange` whose list of revisions is full, without its
+ * start and end keys.
  */
 const RANGE_BYTES = 500 + 8 * MOST_NOTED;
 
@@ -140,10 +145,11 @@ export function pageOf(
 }
 
 /**
- * Watchers of ordered namespaces, and of logs with hashed keys. A watcher is a position, not a
- * queue: its request waits for the next change, and its next request continues from there (W1).
- * Between the requests, the revisions that changed its range are recorded, so no search is needed.
- * Idle ranges count towards the cache budget; ranges with a waiting request count as watches.
+ * Holds the waiting watch requests of ordered namespaces or of hashed keys. No events are queued
+ * for a watcher: each request names a position, and waits for the next change after it (W1).
+ * Between two requests of a watcher, this class records which revisions changed its key range, so
+ * the next request need not search the history. The memory of ranges with no waiting request is
+ * charged to the cache budget.
  */
 export class Watchers implements Cache {
   bytes = 0;
@@ -179,8 +185,8 @@ export class Watchers implements Cache {
   }
 
   /**
-   * Records a committed transaction, and calls `tell` for each watcher of its keys. Once this
-   * batch's work budget is used up, the remaining watchers are deferred.
+   * Records a committed transaction, and calls `tell` for each watcher of its keys. If that is too
+   * much work for one turn of the event loop, the remaining watchers are served in a later one.
    */
   onCommitted(prefix: Key, change: Change, tell: (watcher: Watcher, change: Change) => void): void {
     const watched = this.spaces.get(prefix);
@@ -216,7 +222,10 @@ export class Watchers implements Cache {
     }
   }
 
-  /** Starts recording changes for a watcher that was just answered up to the newest transaction. */
+  /**
+   * Call when a watcher has received all changes up to `newest`. Records which later revisions
+   * change its range, so that its next request needs no search.
+   */
   answered(watcher: Watcher, newest: Revision): void {
     this.rangeFor(watcher, newest);
   }
@@ -243,8 +252,8 @@ export class Watchers implements Cache {
   }
 
   /**
-   * Returns the transactions after `after` up to `newest`; null if not all of them are kept. They
-   * are kept from the first call on, so a namespace without watchers costs nothing.
+   * Returns the cached transactions after revision `after`, up to `newest`; null if some are not
+   * cached. The first call turns on caching for the namespace, so an unwatched one costs nothing.
    */
   since(prefix: Key, after: Revision, newest: Revision): readonly Change[] | null {
     this.watchedIn(prefix);
@@ -320,8 +329,8 @@ export class Watchers implements Cache {
   }
 
   /**
-   * Finds or creates the shared entry for a watcher's key range. A new one records the transactions
-   * after `newest`.
+   * Returns the `WatchedRange` that all watchers of this key range share. If it has to be created,
+   * it records the revisions after `newest`.
    */
   private rangeFor({ space, range, untilMs }: Watcher, newest: Revision): WatchedRange {
     const { byName, byKey } = this.watchedIn(space.prefix);

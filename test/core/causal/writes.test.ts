@@ -89,7 +89,7 @@ describe('clocks of clients', () => {
     for (const result of [anna.ask(1, 'k'), anna.set(1, 'k', 'poison')]) {
       expect(result?.code).toBe(Code.Invalid);
       expect(result?.detail).toMatch(
-        /clock of the session is \d+ hours ahead.*begin a new session/,
+        /session token has a timestamp \d+ hours ahead.*begin a new session/,
       );
     }
     const ben = new Session(carts, 'ben');

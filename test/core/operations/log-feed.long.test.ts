@@ -311,7 +311,7 @@ describe('previous values', () => {
 
   test.each([
     [Mode.Strong, 'created with --previous'],
-    [Mode.Causal, 'no committed order; use a strong namespace'],
+    [Mode.Causal, 'in different orders; use a hashed or ordered namespace'],
   ])('are refused in other namespaces, of mode %d', (mode, hint) => {
     const result = watch(withSpace(threeServers(), mode, false), NOW);
     expect(result).toMatchObject({ code: Code.Invalid, detail: expect.stringContaining(hint) });

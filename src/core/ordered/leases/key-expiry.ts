@@ -102,7 +102,9 @@ export class KeyExpiry {
     if (due.length === 0) return false;
     const shared = due.find(({ isSingle }) => !isSingle);
     if (!log.mayAct) {
-      const why = 'a key has expired, and cannot be deleted while the namespace takes no writes';
+      const why =
+        'an expired key must be deleted first, but the namespace is temporarily unable to ' +
+        'accept writes';
       host.parking.add(request, operation, log.id, Code.Unavailable, why, space.prefix);
     } else if (shared !== undefined) this.leases.awaitEnd(request, operation, shared.lease);
     else if (due.some((one) => this.isReserved(one))) {

@@ -75,7 +75,7 @@ export class LeaseAccess {
     else if (allowed.length > 0) return allowed;
     else {
       const why =
-        'it holds keys that this user may not write, or it has no keys and belongs to another user';
+        'the lease has keys that this user may not write, or is empty and belongs to another user';
       const detail = `${identity} may not use lease ${leases[0]}: ${why}`;
       host.requests.refuse(request, this.log.id, Code.NotAllowed, detail);
     }

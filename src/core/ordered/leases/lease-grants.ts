@@ -176,7 +176,9 @@ export class LeaseGrants {
       const { revision } = rows.stateOf(space, true);
       this.spaces.answer(request, space, answerAt(revision, { leases: known }));
     } else if (renewed.length > 0) {
-      const why = `lease ${first} cannot be renewed while the namespace takes no writes`;
+      const why =
+        `lease ${first} cannot be renewed, because its namespace is temporarily unable to ` +
+        'accept writes';
       this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, space.prefix);
     } else if (rows.committed(space, leaseRow(first)) === null) {
       this.log.awaits(rows.pendingAt(space, leaseRow(first)), request, operation, 'again');

@@ -81,7 +81,7 @@ export class LeaseQueries {
         const page = { held, isFirst: after === '', hasMore };
         this.report(request, operation, space, lease, page);
       } else {
-        const why = `${identity} may not read all keys of lease ${lease}`;
+        const why = `${identity} lacks the permission to read some keys of lease ${lease}`;
         host.requests.refuse(request, log.id, Code.NotAllowed, why);
       }
     };
