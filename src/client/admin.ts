@@ -289,7 +289,7 @@ export async function createNamespace(
 ): Promise<api.Applied> {
   const { kind = 'hashed', ttlMs = 0, replicas = 0, history: limits, previous } = options;
   if (limits !== undefined && kind !== 'ordered') {
-    const why = 'only ordered namespaces have a history';
+    const why = `the option \`history\` is for ordered namespaces, but the new one is ${kind}`;
     throw KvsError.ofCode(Code.Invalid, why, "add `kind: 'ordered'`, or leave `history` out");
   }
   const { ms = USUAL_HISTORY.ms, bytes = USUAL_HISTORY.bytes } = limits ?? {};
@@ -387,7 +387,7 @@ function locationOf({ number, history }: Namespace, key: Key, view: View): api.L
   if (number === 0 && isNamed(key)) {
     throw KvsError.ofCode(
       Code.Invalid,
-      'keys that begin with the bytes ff ff are reserved for namespaces',
+      'the key begins with the bytes ff ff, which kvs reserves in the namespace `default`',
     );
   }
   const stored = keyIn(number, key);

@@ -41,7 +41,10 @@ export function refuse(name: string, { path, is, accepted, hint }: Problem): nev
 export function checkCount(given: number, most: number): void {
   if (given <= most) return;
   const accepted = most === 1 ? '1 argument' : `${most} arguments`;
-  throw KvsError.ofCode(Code.Invalid, `argument ${most + 1} is not used; accepted: ${accepted}`);
+  throw KvsError.ofCode(
+    Code.Invalid,
+    `argument ${most + 1} is one too many; accepted: ${accepted}`,
+  );
 }
 
 /** Creates a problem without text or bytes of the value, which may be secret. */

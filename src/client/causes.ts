@@ -22,15 +22,20 @@ export function unfounded(servers: number): Cause {
 export function standbyOf(address: string, active: string): Cause {
   return {
     what: `${address} is a standby, and the active view leader at ${active} does not answer`,
-    hint: 'unless a standby is about to take over, name or forward the port of any server instead',
+    hint:
+      'wait for a standby to take over; if only this client cannot reach the active view ' +
+      'leader, use or forward the port of any server instead',
   };
 }
 
 /** Describes a standby while no view leader is active. `storeProblem`: '' if it has none. */
 export function standingBy(storeProblem: string): Cause {
-  const why = storeProblem === '' ? ' yet' : `, because the view store fails: ${storeProblem}`;
+  const why =
+    storeProblem === ''
+      ? ' yet'
+      : `, because the view store (which holds the cluster's configuration) fails: ${storeProblem}`;
   return {
-    what: `no standby has taken over${why}`,
+    what: `no standby view leader has taken over${why}`,
     hint: '`kvs-client leader list` shows the view leaders and their store',
   };
 }
@@ -40,13 +45,13 @@ const ROWS: readonly Row[] = [
   [
     /ECONNREFUSED/,
     (address) => `connection refused at ${address}`,
-    'start the process there, with the --data-dir that it had (a view leader: COMMAND), or ' +
-      'correct the address (--leader, KVS_URL), which may name view leaders and servers',
+    'start the process there with its previous --data-dir (for a view leader: COMMAND), or ' +
+      'set --leader or KVS_URL to the address of a running view leader or server',
   ],
   [
     /ENOTFOUND|EAI_AGAIN/,
     (address) => `the name in ${address} was not found`,
-    'correct the name, or use an IP address',
+    'correct the host name, or use an IP address',
   ],
   [
     /KeyValueService\/\w+ is not served here/,
@@ -56,7 +61,7 @@ const ROWS: readonly Row[] = [
   [
     /unimplemented|is not served here|status code 4\d\d|not SETTINGS|Protocol error/i,
     (address) => `${address} is not a kvs process`,
-    'correct the address: it needs the port of --listen of a view leader or a server',
+    'correct the address: use the --listen port of a view leader or a server',
   ],
   [
     /EHOSTUNREACH|ENETUNREACH|ENETDOWN/,

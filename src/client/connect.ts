@@ -136,7 +136,7 @@ function credentialsIn({ tls = false, token }: ConnectOptions): Credentials {
   const { directory, user, ...pems }: TlsOptions = typeof tls === 'boolean' ? {} : tls;
   if (user !== undefined && token !== undefined) {
     const why = 'options.tls.user is given together with token; accepted: one of the two';
-    throw invalid(why, 'leave out `user`: a token names its user');
+    throw invalid(why, 'leave out `user`, because the token already identifies the user');
   }
   return credentialsOf({
     ...(directory === undefined ? tls !== false && { tls: pems } : { certsDir: directory }),

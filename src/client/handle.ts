@@ -68,12 +68,13 @@ const CHANGE_MS = 250;
 const ONLY_ORDERED = ['at', 'after', 'lease'] as const;
 
 /**
- * The handle of a namespace of any kind; `api/` has its types and its documentation. Each method
- * checks its arguments, converts them with the format, and calls the store. `get`, `set` and
- * `delete` are not async, because a second promise would cost a fifth of the whole call.
+ * The object on which users call `get`, `set` and so on, for every kind of namespace; `api/`
+ * documents its methods. Each checks its arguments, encodes keys and values, and calls the store.
+ * `get`, `set` and `delete` are not `async`, because the extra promise would cost a fifth of a
+ * call.
  */
 export class Handle implements Record<Method, unknown> {
-  // Private at run time, because loggers print objects, and the connection has credentials.
+  // These are `#` fields, so that logging a handle cannot print the credentials in the connection.
   readonly #binding: Binding;
   readonly #format: HandleFormat;
   readonly #connection: Connection;
@@ -160,8 +161,8 @@ export class Handle implements Record<Method, unknown> {
     checkLast(arguments.length, 3, options, accepted.UPDATE_OPTIONS);
     const work = (store: Store, left: KeyOptions, giveWay: () => void): Promise<object | null> =>
       readAndWrite(store, name, left, async (before, write) => {
-        // Decodes a copy, because `change` may modify its argument and then decline the update,
-        // which returns the old value.
+        // Gives `change` a copy, because it may modify its argument and then return undefined. In
+        // that case `update` must return the stored value unmodified.
         const old = before.found
           ? format.decode(Buffer.from(asBuffer(before.value)), name)
           : undefined;
@@ -355,7 +356,8 @@ export class Handle implements Record<Method, unknown> {
   async revision(options: CallOptions = NONE): Promise<number> {
     checkLast(arguments.length, 1, options, CALL_OPTIONS);
     return this.#callOrdered('revision', options, async (store, left) => {
-      // Unlike a read, an empty transaction needs no permission for any key.
+      // Gets the revision from an empty transaction, because a read would need permission for a
+      // key.
       return (await store.transact({ success: [] }, left)).ordered.revision;
     });
   }
@@ -434,9 +436,9 @@ export class Handle implements Record<Method, unknown> {
     return this.#connection.call(trace, async () =>
       binding.use(options, (store, left) => {
         if (store.kind === 'causal' && !OF_CAUSAL.has(method)) {
-          const why = `namespace ${binding.name} is causal: its writes have no committed order`;
-          const hint = 'use a hashed or an ordered namespace';
-          throw KvsError.ofCode(Code.Invalid, `${why}, which \`${method}\` needs`, hint);
+          const why = `namespace ${binding.name} is causal, so it does not support \`${method}\``;
+          const hint = 'use a hashed or an ordered namespace, such as `default`';
+          throw KvsError.ofCode(Code.Invalid, why, hint);
         }
         checkOptions(store, options);
         // The abort signal is checked here, because some calls send no request, such as a `getr` of
@@ -457,7 +459,10 @@ export class Handle implements Record<Method, unknown> {
     );
   }
 
-  /** Returns the store if a call on one key can take the fast path, which skips `#call`. */
+  /**
+   * Returns the store if `get`, `set` or `delete` may call it directly, which is faster than
+   * `#call`. Otherwise returns null.
+   */
   #direct(options: KeyOptions): Store | null {
     const store = this.#connection.isDirect ? this.#binding.known() : null;
     if (store === null || options === NONE) return store;
@@ -512,7 +517,7 @@ export class Handle implements Record<Method, unknown> {
   }
 }
 
-/** Checks the number of arguments (at most `most`), and the options, which are the last one. */
+/** Throws if a method got more than `most` arguments, or if its `options` are invalid. */
 function checkLast(given: number, most: number, options: unknown, kind: ArgumentCheck): void {
   checkCount(given, most);
   if (options !== NONE) check('options', options, kind);

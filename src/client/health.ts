@@ -104,8 +104,8 @@ export function warningsOf(findings: HealthFindings): string[] {
   // The problem of a store ends with its own advice.
   const advice = answer.store?.problem
     ? ''
-    : '; start the view leader again, with the options and the data directory that it had';
-  const leader = `${leaderProblem}; ${effect}no server can join, or take over from another one`;
+    : '; start the view leader again, with its previous options and data directory';
+  const leader = `${leaderProblem}; ${effect}no server can join, or take over from a failed one`;
   return [
     ...(leaderProblem === '' ? [] : [leader + advice]),
     ...answer.warnings,

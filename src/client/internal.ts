@@ -198,8 +198,8 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
     },
     finalizeUpgrade() {
       const hint =
-        'upgrade these processes, or remove servers that are gone for good; a standby that is ' +
-        'gone counts for 10 minutes';
+        'upgrade these processes, or remove servers that are gone for good; a stopped standby ' +
+        'view leader is still listed for 10 minutes';
       return views.commands.ask('finalizeUpgrade', {}, { hint });
     },
     write: async (key, value, options) =>

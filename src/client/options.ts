@@ -151,7 +151,12 @@ export const CLEARED: ArgumentCheck = (value) => {
   if (problem !== null) return problem;
   const { all = false, ...bounds } = value as { readonly all?: boolean };
   if (all || !Object.values(bounds).every(isEmpty)) return null;
-  return { path: '', is: 'has no bound', accepted: 'a prefix, a start or an end', hint: FOR_ALL };
+  return {
+    path: '',
+    is: 'would cover all keys',
+    accepted: 'a prefix, a start or an end',
+    hint: FOR_ALL,
+  };
 };
 
 export const SCAN_OPTIONS = fields<ScanOptions & AtRevision>({

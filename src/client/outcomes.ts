@@ -47,7 +47,7 @@ export function reasonFor(call: Call, views: Views, trouble: ReadonlyMap<string,
     const other = isOfOther ? 'one attempt may have taken effect, and another was refused: ' : '';
     return `no result in time: ${other}${refusalIn(view, lastRefusal)}`;
   }
-  const waits = isWrite(operation) ? ', and may wait for another replica' : '';
+  const waits = isWrite(operation) ? ' (it may be waiting for another replica)' : '';
   const silent =
     address === '' || trouble.has(address) ? '' : `${address} has not answered${waits}`;
   const parts = [dueMs === Infinity ? WAITED : '', silent, silenceIn(view, trouble)];
@@ -70,7 +70,7 @@ function refusalIn(view: View | null, { code, detail, bucket, server }: Result):
   const { replicas, target, floor } = row;
   const away = target.filter((one) => !isUp(view, one));
   const missing = away.length > 0 ? `; down: server ${away.toSorted().join(', ')}` : '';
-  return `${detail}: ${replicas.length} of ${target.length} in sync, ${floor} wanted${missing}`;
+  return `${detail}: ${replicas.length} of ${target.length} in sync, ${floor} needed${missing}`;
 }
 
 /** Describes servers that do not answer. `trouble`: address → reason. */

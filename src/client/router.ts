@@ -48,8 +48,8 @@ import { isCausal, WriteClock } from './write-clock.js';
  */
 const SWEEP_MS = { least: 25, perCall: 1 / 1000 } as const;
 /**
- * A timer that fires this late, ms, means that the event loop was blocked. Also the longest time
- * spent on reading buffered answers afterwards.
+ * If the timer fires at least this late, ms, the event loop counts as blocked. The router then
+ * reads buffered answers for at most this long before it checks timeouts.
  */
 const BLOCKED_MS = 1000;
 
@@ -72,18 +72,16 @@ export class Router implements CallSender<Call> {
    */
   private timer: Timer | null = null;
   private timerMs = Infinity;
-  /**
-   * Set only during a step: the lane (a queue of calls for the same logs) whose waiting calls are
-   * being sent, and the address of the server whose answer is being handled.
-   */
+  /** The lane (a queue of calls for the same logs) that `release` is sending from right now. */
   private releasing: Lane<Call> | null = null;
+  /** Address of the server whose successful answer is being handled right now; otherwise ''. */
   private answering = '';
   private isClosed = false;
   private isUnref = false;
 
   constructor(
     private readonly views: Views,
-    /** Servers that forward all operations; if empty, operations go to the primary. */
+    /** If not empty, all operations go to these servers, which forward them to the primaries. */
     gateways: readonly string[],
     credentials: Credentials = PLAIN,
   ) {
@@ -92,9 +90,9 @@ export class Router implements CallSender<Call> {
   }
 
   /**
-   * Takes ownership of the operation, and returns the call's number for `abort`. Throws if the
-   * router is closed. With `isOrdered` false, the operation does not wait for earlier calls on its
-   * keys (D8). The steps of an `update` need this, because they would wait for the `update` itself.
+   * Starts a call, and returns its number for `abort`. The router may modify `operation`. Throws if
+   * the router is closed. With `isOrdered` false, the call does not wait for earlier calls on its
+   * keys (D8): the read and write inside an `update` would otherwise wait for that `update`.
    */
   submit(
     operation: Operation,
@@ -136,8 +134,8 @@ export class Router implements CallSender<Call> {
     const now = clock.now();
     if (call.place!.hasStalled !== true) call.timeout.progressMs = now;
     if (call.finalRefusal !== null) return this.wakeFor(call, now);
-    // This call's server has just answered an earlier call, so it is only slow. The call gets more
-    // time, because resending all pipelined calls would slow the server further.
+    // The server of this call has just answered an earlier call, so the server is slow, not down.
+    // Waits longer for it, because resending calls would slow it further.
     if (call.open === 1 && call.attempts === 1 && call.address === this.answering) {
       call.dueMs = now + attempts.ATTEMPT_MS;
       return this.wakeFor(call, now);
@@ -145,8 +143,8 @@ export class Router implements CallSender<Call> {
     if (attempts.isTooLate(call, now)) return this.timeOut(call);
     call.leastClock = putBehind(call, before, call.isUnsure);
     if (call.open === 0) call.attempts = 0;
-    // A call that is pipelined behind another goes to the same server, because one stream delivers
-    // them in order.
+    // If earlier calls on the same keys are still in flight, this call goes to the same server,
+    // because a single stream keeps them in order.
     if (before.length > 0) this.send(call, now, before[0]!.address);
     else if (call.link !== null || call.lane.admit(call)) this.send(call, now);
     else this.wakeFor(call, now);
@@ -159,8 +157,8 @@ export class Router implements CallSender<Call> {
   }
 
   /**
-   * Fails open calls as if they had timed out: all if the router is closed, otherwise all but
-   * watches and lease renewals.
+   * Fails the open calls as if they had timed out. Watches and lease renewals are spared, unless
+   * the router is closed.
    */
   fail(reason: string): void {
     const calls = Array.from(this.calls.entries(), ([, call]) => call);
@@ -217,8 +215,8 @@ export class Router implements CallSender<Call> {
     const { lane } = call;
     if (result.epoch > (views.view?.epoch ?? 0)) views.newer(result.epoch, address);
     if (lane.silences.size > 0) lane.silences.delete(address);
-    // Another cluster had appeared at our addresses, but ours has answered, so check the view
-    // again.
+    // The client had concluded that another cluster has replaced its own at the same addresses.
+    // This answer is from its own cluster, so that conclusion is checked again.
     if (views.replaced !== undefined) views.revalidate();
     if (call.isEnded) return;
     if (result.code === Code.Ok) {
@@ -231,8 +229,8 @@ export class Router implements CallSender<Call> {
       return;
     }
     attempts.noteRefusal(call, result, views.view?.epoch ?? 0);
-    // A final refusal shows that the servers make progress, which extends the timeouts of similar
-    // calls. A conflict does not, because a transaction also aborts when a participant is silent.
+    // A refusal that is not retried still shows that the servers work, so it extends the timeouts
+    // of the other calls in the lane. CONFLICT does not, because a silent server can cause it.
     if (call.finalRefusal === result && result.code !== Code.Conflict) lane.onAnswered(call, now);
     // The server reports that the transaction is still queued for a key. That counts as progress,
     // which extends the timeout.
@@ -251,7 +249,10 @@ export class Router implements CallSender<Call> {
     if (!call.isEnded) this.afterFailure(call, now);
   }
 
-  /** Marks a long poll as overdue, because its server may be unreachable or frozen (H1). */
+  /**
+   * Called when the connection of a long poll (a request that waits for changes) has gone silent.
+   * Makes the poll due for a retry, because its server may be unreachable or frozen (H1).
+   */
   onSilent(call: Call): void {
     call.dueMs = -Infinity;
     if (!call.isEnded) this.wakeFor(call, clock.now());
@@ -277,14 +278,16 @@ export class Router implements CallSender<Call> {
     this.wakeFor(call, now);
   }
 
-  /** Retries a call. `isDirect` sends it to the primary, even if another server would be next. */
+  /**
+   * Retries a call. With `isDirect` it goes straight to the primary, not through another server.
+   */
   private sendAgain(call: Call, now: number, isDirect = false): void {
     if (!this.returnToOrder(call)) this.send(call, now, this.routes.choose(call, isDirect));
   }
 
   /**
-   * Makes a pipelined call wait again for the earlier calls on its keys; `CallOrder` later passes
-   * it to `begin`. Returns false, and does nothing, for any other call.
+   * If the call was sent while earlier calls on its keys were in flight, makes it wait for them
+   * before its retry, and returns true. `CallOrder` resumes it through `begin`.
    */
   private returnToOrder({ place }: Call): boolean {
     return place !== null && this.order.recall(place);
@@ -320,8 +323,8 @@ export class Router implements CallSender<Call> {
     }
     if (this.returnToOrder(call)) {
       if (call.open > 0) return;
-      // The call now waits for an earlier one, so it frees its slot in the flow-control window,
-      // which that one may need.
+      // The call now waits for an earlier call. It gives up its slot among the calls in flight,
+      // because the earlier call may need that slot to be sent.
       call.lane.leave(call);
       this.release(call.lane);
     } else if (call.open === 0) {
@@ -346,7 +349,7 @@ export class Router implements CallSender<Call> {
     return true;
   }
 
-  /** Sets the timer for the next check of the call, unless it fires earlier. */
+  /** Makes sure that the timer fires by the time the call must be retried or timed out. */
   private wakeFor(call: Call, now: number): void {
     this.wakeAt(nextCheckOf(call), now);
   }
@@ -363,8 +366,9 @@ export class Router implements CallSender<Call> {
   }
 
   /**
-   * If the application has blocked the event loop, answers may be waiting in the sockets. They are
-   * read before timeouts are checked: while bytes arrive, but at most as long as the block lasted.
+   * Runs `sweep`, which times calls out. If the application has blocked the event loop, answers may
+   * be waiting in the sockets, so the sweep is delayed while data keeps arriving, for at most the
+   * duration of the block.
    */
   private onTimer(): void {
     const firedMs = clock.now();
@@ -384,8 +388,8 @@ export class Router implements CallSender<Call> {
   }
 
   /**
-   * Retries overdue calls, and fails those past their deadline. Both are judged at `readMs`, the
-   * time up to which arrived answers have been read.
+   * Retries overdue calls, and fails those past their deadline. Compares with `readMs`, when the
+   * sockets were last read, so that a call does not time out while its answer is unread.
    */
   private sweep(readMs: number): void {
     this.timer = null;
@@ -431,8 +435,8 @@ export class Router implements CallSender<Call> {
     this.calls.delete(call.number);
     if (this.calls.size === 0) this.timer?.unref();
     if (operation.client === this.numbering.id) this.numbering.resolve(operation.clientSequence);
-    // A timeout counts from the last time that the servers made progress on similar calls. That
-    // time is saved, because the caller may reuse the timeout for another request.
+    // The timeout runs from the lane's last progress. Stores that time in the `Timeout` object,
+    // which the caller may reuse for its next request.
     call.timeout.progressMs = Math.max(call.timeout.progressMs, lane.progressMs);
     lane.calls -= 1;
     lane.leave(call);
@@ -454,8 +458,8 @@ export function failsFast(operation: Operation): boolean {
 }
 
 /**
- * True if the log has lost a replica and is available. Its calls then get more time, because the
- * log first has to process its backlog (R3).
+ * True if a replica has left the log since `before`, and the log can commit again. Calls to the log
+ * then get more time, because requests have piled up during the failover (R3).
  */
 function hasFailedOver(before: LogRow, { replicas, floor }: LogRow, view: View): boolean {
   const isAvailable = replicas.length >= floor && isUp(view, replicas[0] ?? 0);

@@ -158,7 +158,7 @@ export class ViewSource extends ViewCache {
         if (this.checked === null && this.contacts.denial !== null) throw this.contacts.denial;
         return this.checked;
       }));
-    if (view === null) throw this.contacts.unreachable('the cluster cannot be used');
+    if (view === null) throw this.contacts.unreachable('cannot connect to the cluster');
     this.stream.start(() => this.onRevalidate());
     return view;
   }

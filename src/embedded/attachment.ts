@@ -38,8 +38,8 @@ const HEALTHY_MS = 60_000;
 /** Characters of a crashed store's standard error that are reported. */
 const CRASH_TEXT = 2000;
 const IF_IN_USE =
-  'stop the process that serves it; processes can share a store if they run on one machine, and ' +
-  'its file system supports Unix sockets';
+  'stop the process that uses the directory; processes can share a store only on one machine, ' +
+  'and on a file system that supports Unix sockets';
 const IF_SILENT = 'continue that process with SIGCONT if it is stopped, or kill it with SIGKILL';
 const IF_SLOW =
   'check the disk and the load of the machine; for a large store, raise the option `openTimeoutMs`';
@@ -102,7 +102,7 @@ class OwnerLink {
   release(dataDir: string, ms: number = ANSWER_MS.release): Promise<KvsError | null> {
     runFakeTicks();
     this.output.write('\n');
-    this.expect(ms, () => false, `${nameOfOwner(dataDir)} has not released it`);
+    this.expect(ms, () => false, `${nameOfOwner(dataDir)} has not answered \`close()\``);
     return this.ended.promise;
   }
 
@@ -328,7 +328,10 @@ export class Attachment {
       else if (link.failure === null && ++this.crashes[phase] >= MOST_CRASHES) {
         const how = `${MOST_CRASHES} times, last with ${signal ?? `code ${code}`}`;
         const what = `the store in ${dataDir} has crashed ${how}: ${text.trim()}`;
-        link.failure = failed(what, 'acknowledged writes are kept; remove the cause');
+        link.failure = failed(
+          what,
+          'acknowledged writes are kept; fix the cause, then call `open()`',
+        );
       }
       link.end();
     });
@@ -360,7 +363,10 @@ function spawnStore(order: StoreOrder): ChildProcessWithoutNullStreams {
   assertInstalled(STORE_PROGRAM);
   if (process.env[ORDER_VARIABLE] !== undefined) {
     // This application was started in place of the store, and would start itself forever.
-    throw failed(`${process.execPath} cannot run the store`, 'run the application with `node`');
+    const what =
+      `${process.execPath} cannot run the store's background process, because it starts this ` +
+      'application instead of the given script';
+    throw failed(what, 'run the application with `node`');
   }
   const env = { ...storeVariables(), [ORDER_VARIABLE]: JSON.stringify(order) };
   try {
@@ -395,7 +401,7 @@ export function assertInstalled(program: string): void {
   }
   if (isAbsolute(program) && existsSync(program)) return;
   const hint = 'leave @kvsdb/server external in your bundler, and deploy the whole package';
-  throw failed(`${isAbsolute(program) ? program : 'the program of the store'} is missing`, hint);
+  throw failed(`${isAbsolute(program) ? program : 'a script of @kvsdb/server'} is missing`, hint);
 }
 
 function reportOf(line: string): OwnerReport | null {
@@ -408,7 +414,7 @@ function reportOf(line: string): OwnerReport | null {
 }
 
 function nameOfOwner(dataDir: string, pid = readOwner(dataDir)?.pid): string {
-  return `the owner of ${dataDir}, process ${pid ?? '?'},`;
+  return `the background process of the store in ${dataDir}, process ${pid ?? '?'},`;
 }
 
 function failed(what: string, hint: string): KvsError {

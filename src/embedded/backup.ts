@@ -50,8 +50,14 @@ export function runBackup(
           const code = error.code === 'USAGE' ? 'INVALID' : error.code;
           reject(KvsError.ofProcess(code, error.message, error.hint));
         } else if (damaged > 0) {
-          const what = `${file} was written without damaged records: ${stderr.split('\n', 1)}`;
-          reject(KvsError.ofProcess('DAMAGED', what, 'write or delete these keys'));
+          const what = `${file} was written, but is incomplete: ${stderr.split('\n', 1)}`;
+          reject(
+            KvsError.ofProcess(
+              'DAMAGED',
+              what,
+              'overwrite or delete the damaged keys, then back up again',
+            ),
+          );
         } else reject(KvsError.ofProcess('FAILED', ending.message, 'make the backup again'));
       },
     );

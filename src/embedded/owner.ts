@@ -130,7 +130,11 @@ export function addRoute({ name, folder }: SocketRoute): () => void {
       close();
     };
   } catch (error) {
-    const what = `the sockets of the store cannot be reached: ${(error as Error).message}`;
-    throw KvsError.ofProcess('FAILED', what, 'set TMPDIR to a directory that can be written');
+    const what = `cannot connect to the store's Unix sockets: ${(error as Error).message}`;
+    throw KvsError.ofProcess(
+      'FAILED',
+      what,
+      'set TMPDIR to a writable directory with a short path',
+    );
   }
 }

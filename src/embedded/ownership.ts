@@ -41,7 +41,7 @@ const SOCKETS = [USERS_SOCKET, LEADER, SERVER];
 const OWNER_ONLY = { recursive: true, mode: 0o700 } as const;
 /** Interval at which the owner checks for `requestInnerSockets`, ms. */
 const REQUEST_MS = 1000;
-export const FIRST_STEP = 'still waits for the file system';
+export const FIRST_STEP = 'is still waiting for the file system';
 
 /**
  * Makes this process the only owner of a directory, and keeps the list of the directory's users.
@@ -80,7 +80,7 @@ export class Ownership {
       throw KvsError.ofProcess(
         'IN_USE',
         `${name} is in use by process ${pid}; nothing was changed`,
-        'stop the applications that have it open, and start them after this process',
+        'stop the applications that have the directory open, start this program, then restart them',
       );
     });
     const fence = new OwnerFence(directory);

@@ -115,10 +115,10 @@ function checkAlone(directory: string, view: View | null, server: DirectoryIdent
   const why =
     members.length > 1
       ? `its cluster has grown to ${members.length} servers`
-      : `its ${members.length === 0 ? 'view' : 'server'} is missing or has moved`;
+      : `its ${members.length === 0 ? 'view leader' : 'server'}'s data is missing or has moved`;
   throw KvsError.ofProcess(
     'NOT_STANDALONE',
-    `${directory} is not a standalone store, because ${why}; nothing was changed`,
+    `${directory} cannot be opened as an embedded store, because ${why}; nothing was changed`,
     'serve it with kvs-viewleader and kvs-server, and connect to that cluster',
   );
 }

@@ -23,8 +23,8 @@ const LEAST_DESCRIPTORS = 128;
 const CHECK_MS = 2000;
 const HINT = 'remove the cause, then open the directory again';
 const IF_DAMAGED =
-  'an embedded store has no replicas: restore a backup into a new directory, or make one of ' +
-  'what is left, after `kvs-server --dev --data-dir DIRECTORY --if-damaged salvage`';
+  'an embedded store has no replicas: restore a backup into a new directory; if you have none, ' +
+  'run `kvs-server --dev --data-dir DIRECTORY --if-damaged salvage`, and back up what is left';
 
 const { dataDir, memoryBytes, logLevel } = JSON.parse(process.env[ORDER_VARIABLE]!) as StoreOrder;
 const ownership = new Ownership();
@@ -65,8 +65,10 @@ ownership.onUnused = () => process.exit();
 ownership.add(process.stdin, process.stdout);
 
 if (descriptorLimit() < LEAST_DESCRIPTORS) {
-  const what = `the store may open ${descriptorLimit()} files, and needs ${LEAST_DESCRIPTORS}`;
-  throw KvsError.ofProcess('FAILED', what, 'raise the limit, as with `ulimit -n` or LimitNOFILE');
+  const what =
+    `the limit of open files is ${descriptorLimit()}, but the store needs ` +
+    `${LEAST_DESCRIPTORS}`;
+  throw KvsError.ofProcess('FAILED', what, "raise it with `ulimit -n`, or systemd's LimitNOFILE");
 }
 await loadEngine((line) => {
   ownership.report({ type: 'compiling', ms: COMPILE_MS });

@@ -261,7 +261,7 @@ describe('a surplus argument is refused, because it would be ignored', () => {
     const given = [...Array.from({ length: most }, (_, index) => rights[index]), { limit: 1 }];
     expect(await failureOf(method, on, given)).toMatchObject({
       code: 'INVALID',
-      message: expect.stringContaining(`argument ${most + 1} is not used`),
+      message: expect.stringContaining(`argument ${most + 1} is one too many`),
     });
   });
 });

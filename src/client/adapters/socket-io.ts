@@ -54,8 +54,11 @@ export async function socketIoAdapter(
   const keys = namespace.text(options.prefix ?? 'socket.io/');
   const revision = await keys.revision().catch((error: KvsError) => {
     if (error.code !== 'INVALID') throw error;
-    const why = `the adapter of Socket.IO needs an ordered namespace: ${error.message}`;
-    const hint = "create one with { kind: 'ordered' }, and pass kvs.namespace(name)";
+    const why =
+      'the Socket.IO adapter needs an ordered namespace, and cannot use this one ' +
+      `(${error.message})`;
+    const hint =
+      'run `kvs-client namespace create NAME --kind ordered`, and pass `kvs.namespace(NAME)`';
     throw KvsError.ofCode(Code.Invalid, why, hint);
   });
   const servers = new WeakMap<object, Adapters>();

@@ -55,7 +55,8 @@ export class FirstView {
     throw KvsError.ofCode(
       Code.WrongCluster,
       `the addresses lead to more than one cluster: ${found.join(', ')}`,
-      'name only one cluster; if a view leader has lost its disk, start it with --recover',
+      'give addresses of one cluster only; if a view leader has lost its data directory, ' +
+        'restart that view leader with --recover',
     );
   }
 

@@ -32,15 +32,17 @@ export class ClusterIdentity {
    * and another server may have taken a free port.
    */
   suspect(address: string): void {
-    const own = `cluster ${this.cache.clusterId}, which this client opened`;
-    void this.verify(`${address} belongs to another cluster now, and ${own}, does not answer`);
+    const own = `this client's own cluster (${this.cache.clusterId})`;
+    void this.verify(`${address} belongs to another cluster now, and ${own} does not answer`);
   }
 
   /** Returns the error if the process refused a call because it belongs to another cluster. */
   foreignIn(error: CallError, address: string): KvsError | null {
     if (error.code !== CODES[Code.WrongCluster].name) return null;
     this.suspect(address);
-    const why = `${address} leads to another cluster than this client's; nothing was changed`;
+    const why =
+      `${address} belongs to another cluster than the one that this client first connected to; ` +
+      'nothing was changed';
     return KvsError.ofCode(Code.WrongCluster, why);
   }
 

@@ -96,7 +96,7 @@ export class ViewRequests {
         }),
       );
       if (!(answer instanceof CallError)) {
-        why = `${address} has an older view`;
+        why = `${address} has only an outdated one`;
         return answer.view !== undefined && answer.view.epoch >= epoch ? answer.view : null;
       }
       const foreign = identity.foreignIn(answer, address);
@@ -106,7 +106,10 @@ export class ViewRequests {
       return null;
     });
     if (found !== null) return viewFromWire(found);
-    throw KvsError.ofCode(Code.Unavailable, `no server has sent the view: ${why}`);
+    throw KvsError.ofCode(
+      Code.Unavailable,
+      `no server has sent the cluster's current configuration: ${why}`,
+    );
   }
 
   /**
@@ -119,7 +122,7 @@ export class ViewRequests {
       if (!(error instanceof WireError)) throw error;
       this.contacts.problems.set(
         address,
-        causeOf(`its view is not valid: ${error.message}`, address),
+        causeOf(`sent an invalid cluster configuration: ${error.message}`, address),
       );
       return null;
     }

@@ -30,10 +30,10 @@ export async function lockStoreOf(
     const found = await open().catch(() => null);
     if (found !== null || error.code === 'EXISTS') return found ?? open();
     const why =
-      `locks need the namespace ${LOCK_SPACE}, which does not exist, or which this user may ` +
-      'not access';
+      `locks are stored in the namespace \`${LOCK_SPACE}\`, but it does not exist, or this user ` +
+      'may not access it';
     const command = `kvs-client namespace create ${LOCK_SPACE} --kind ordered`;
-    const hint = `ask an administrator to run \`${command}\`, and for a permission there`;
+    const hint = `ask an administrator to run \`${command}\`, and to grant you access`;
     throw new KvsError(error.code, why, hint, error.exitCode, false, 'not-done', error);
   }
   return open();

@@ -33,7 +33,10 @@ import type { OrderedStore } from './ordered-store.js';
 import { changeOf } from '../../core/records/range-lists.js';
 
 const TTL_MS = 10_000;
-/** Longest wait of a long poll for changes, ms. The request's timeout is twice its wait. */
+/**
+ * Longest time that a server may hold a request for changes, ms. It is half the largest allowed
+ * timeout, because such a request has a timeout of twice its wait.
+ */
 const QUIET_MS = LIMITS.timeoutMs / 2;
 /**
  * A lock's holder starts to watch its own key after this time, ms, so a briefly held lock needs no
@@ -43,14 +46,17 @@ const UNWATCHED_MS = 20;
 /** Pause after a failed request, before the keys are read again, ms. */
 const AGAIN_MS = { least: 250, most: 250 } as const;
 /**
- * Most attempts whose lease may expire before the call has even seen the lock's queue. After that
- * the call fails, because the TTL is too short.
+ * Taking a lock fails after this many attempts whose lease expired before the client could even
+ * read the queue of waiters, because the TTL is then too short.
  */
 const FIRST_TRIES = 3;
 /** Key prefix of all lock queues. A permission for it allows a user to take and to list locks. */
 export const LOCKS = 'lock/';
 
-/** Returns the key prefix of a lock's queue. The name is escaped, so no queue contains another. */
+/**
+ * Returns the key prefix of a lock's queue. Escapes `/` in the name, so that the keys of the lock
+ * `a/b` are not under the prefix of the lock `a`.
+ */
 function queueOf(name: Key): Key {
   return `${LOCKS}${name.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
 }
@@ -63,10 +69,10 @@ function placeOf(revision: Revision): string {
 const arrivals = perProcess(() => ({ last: 0 }));
 
 /**
- * Returns a key suffix that sorts a lock's contenders by arrival if their leases were granted at
- * the same revision. A waiter watches the key range between itself and its predecessors, so in a
- * random order each release would wake a third of the queue. A wrong clock affects only
- * performance.
+ * Returns a timestamp for a waiter's key, so that keys sort in order of arrival even if their
+ * leases were granted at the same revision. A waiter watches the key range from its predecessors to
+ * its own key, so with keys in random order each release would wake many waiters. A wrong clock
+ * costs only speed.
  */
 function nextArrival(): string {
   const own = arrivals();
@@ -81,9 +87,9 @@ export function lockNameIn(key: Buffer): Buffer {
 }
 
 /**
- * A lock that this process holds. The queue is in the store: each process that wants the lock has a
- * key there, held by its lease, and the oldest key has the lock. The next one is notified when that
- * key is deleted. Each process also watches its own key, because any client may delete it.
+ * A lock that this process holds. Each contender writes a key with a lease under the prefix of the
+ * lock, and the oldest key holds the lock. A waiter watches the keys ahead of its own. Each
+ * contender also watches its own key, because any client may delete it.
  */
 export class Lock implements PublicLock, Fence {
   readonly #store: OrderedStore;
@@ -152,7 +158,8 @@ export class Lock implements PublicLock, Fence {
     try {
       return await (lock.#work = work(lock));
     } finally {
-      // Ignores a failed release, which would hide the outcome of `work`. The lock then expires.
+      // Ignores a failed release, because its error would replace the result or error of `work`.
+      // The lock then expires by itself.
       await lock.release().catch(() => undefined);
     }
   }
@@ -203,7 +210,7 @@ export class Lock implements PublicLock, Fence {
       }
       throw notInTime(
         'the lease expired or was revoked while the call waited for the lock',
-        'choose a longer time to live',
+        'give the lock a longer time to live (`ttlMs`)',
       );
     } catch (error) {
       if (leave !== null) await briefly(leave());
@@ -230,17 +237,16 @@ export class Lock implements PublicLock, Fence {
 
   /**
    * Waits until fewer than `holders` older keys are in the lock's queue, and returns the revision
-   * at which that was true. Also returns if the lock is no longer `held`. `quietMs` is the time
-   * between the requests of a waiter that is not next in the queue, because there may be hundreds
-   * of those.
+   * at which that was true. Returns 0 if this waiter loses its lease or key. A waiter that is not
+   * next in line lets each long poll wait for `quietMs`, because hundreds may be polling.
    */
   async #waitForTurn(queue: Key, holders: number, quietMs: number, wait: Wait): Promise<Revision> {
     const { attempt } = wait;
     const { timeoutMs } = wait.options;
     // Keys from `end` on are newer, because their leases were granted after this key was created.
     const end = queue + placeOf(this.token);
-    // Each waiter watches only the `holders + 1` keys before it, so a delete wakes few waiters. It
-    // cannot be next in the queue while all of these keys exist.
+    // A waiter watches only the `holders + 1` keys directly ahead of its own, so that a release
+    // wakes few waiters. That suffices, because its turn cannot come while they all exist.
     const read = (): Promise<Read> =>
       this.#read({ start: queue, end }, holders + 1, { signal: attempt, timeoutMs });
     Lease.onEnd(this.#lease, wait.endAttempt);
@@ -253,8 +259,8 @@ export class Lock implements PublicLock, Fence {
         wait.begin();
         const isNext = older.length === holders;
         const gone = await this.#untilGone(older, revision, isNext ? 0 : quietMs, attempt);
-        // The lock is ours without another read of the queue, because keys created since are behind
-        // ours.
+        // The last key that blocked this waiter is gone, so it holds the lock. The queue need not
+        // be read again, because newer keys are behind its own.
         if (gone !== null && isNext) return gone;
       }
       return 0;
@@ -263,7 +269,10 @@ export class Lock implements PublicLock, Fence {
     }
   }
 
-  /** Watches the holder's own key after a revision, until the lock is lost or released. */
+  /**
+   * Watches this lock's key for changes after the revision `after`, to notice if another client
+   * deletes or overwrites it. Ends when the lock is lost or released.
+   */
   async #guard(after: Revision, quietMs: number): Promise<void> {
     let seen: Revision | null = after;
     while (this.held) {
@@ -285,7 +294,7 @@ export class Lock implements PublicLock, Fence {
     const keys: KeyVersion[] = [];
     const left = (): number => Math.min(count + 1 - keys.length, LIMITS.rangeKeys);
     let options = newestUpTo(this.token, left());
-    // Hundreds of long keys need several pages.
+    // Reads in a loop, because the keys may not fit into one answer.
     for (let hasMore = true; hasMore;) {
       const { ordered, more } = await this.#store.ask({ type: 'read', range, options }, call);
       keys.push(...ordered.results[0]!.versions);
@@ -307,8 +316,9 @@ export class Lock implements PublicLock, Fence {
   }
 
   /**
-   * Watches `others` and this lock's key. Returns the revision reached when one of `others` was
-   * deleted, or null if the lock is lost or the keys must be read again.
+   * Waits until one of the keys `others` is deleted, and returns the revision up to which changes
+   * were seen. Returns null if this lock's own key is lost, or the caller must read the queue
+   * again.
    */
   async #untilGone(
     others: readonly Key[],
@@ -339,8 +349,9 @@ export class Lock implements PublicLock, Fence {
       }
     } catch (error) {
       if (!(error instanceof KvsError) || signal?.aborted === true) throw error;
-      // Ignores the error, because the caller reads the keys next, which throws if it persists. The
-      // pause keeps the process running only for a waiter, not for a holder.
+      // Ignores the error, because the caller now reads the queue, and a lasting error is thrown
+      // there. The pause keeps the process alive only while it waits for the lock, not while it
+      // holds it.
       const pauseMs = error.code === 'COMPACTED' ? 0 : backoffMs(0, AGAIN_MS);
       await sleep(pauseMs, { signal, ref: signal !== undefined });
     }
@@ -451,7 +462,7 @@ export async function* holdersOf(
     } catch (error) {
       // The history was compacted, so start again from a new snapshot.
       if (hasCode(error, 'COMPACTED')) continue;
-      // After its first result, an observer retries through outages, as a watch does.
+      // Once a holder (or null) has been yielded, transient errors are retried, as in a watch.
       if (shown === undefined || !isPassing(error)) throw error;
       await untilAborted(sleep(backoffMs(0, AGAIN_MS), { ref: false }), options.signal);
     }

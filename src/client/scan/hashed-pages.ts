@@ -90,7 +90,11 @@ export class HashedPages implements Pages {
       await sleep(REGROUP_MS);
     } while (clock.now() < untilMs);
     const why = 'the scan did not finish in time, because the servers are reorganizing their data';
-    throw KvsError.ofCode(Code.Unavailable, why, 'continue with the cursor of the scan');
+    throw KvsError.ofCode(
+      Code.Unavailable,
+      why,
+      "scan again, and pass this scan's `cursor` as an option",
+    );
   }
 
   /** Returns a stream for each log of the present view, from the position of the scan on. */
@@ -184,7 +188,7 @@ function passMark(key: Key): AnsweredRecord {
 export function leftOut(first: readonly Key[], count: number): KvsError {
   const more = count > first.length ? ` and ${count - first.length} more` : '';
   const keys = `${first.map((key) => JSON.stringify(key)).join(', ')}${more}`;
-  const why = `the scan has left out damaged keys of which no replica has a copy: ${keys}`;
+  const why = `the scan has left out damaged keys that no server has an intact copy of: ${keys}`;
   return KvsError.ofCode(Code.Damaged, why);
 }
 

@@ -8,7 +8,7 @@ import { TokenScope } from '../token-scope.js';
 
 /** Origin, forward or reverse, the last key in base64url, and the revision: 0 for hashed keys. */
 export const CURSOR = /^[\w-]*:\d{1,5}:([fr])\.([\w-]{2,})\.(\d{1,15})$/;
-const HINT = 'pass the whole cursor with the options of its scan, or begin without it';
+const HINT = 'pass the cursor unchanged, with the same scan options, or scan without a cursor';
 
 /** What a scan still has to read, in a namespace of any kind. */
 export class ScanPosition {

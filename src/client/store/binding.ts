@@ -51,7 +51,7 @@ export class Binding {
     const { name, kind, session } = this;
     const found = session?.parent.bind(named) ?? named;
     if (kind !== undefined && kind !== found.kind) {
-      const hint = `open it as ${found.kind}, or name a namespace that was created as ${kind}`;
+      const hint = `open it as ${found.kind}, or use one created with \`--kind ${kind}\``;
       throw KvsError.ofCode(Code.Invalid, `namespace ${name} is ${found.kind}, not ${kind}`, hint);
     }
     this.store = session ? new SessionStore(found as HashedStore, session.token) : found;

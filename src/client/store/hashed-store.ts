@@ -51,7 +51,10 @@ import { Timeout } from '../timeout.js';
 import { KeyWatch } from '../watch/key-watch.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
 
-/** The store of a hashed or causal namespace. Servers refuse what causal ones do not support. */
+/**
+ * Turns the calls on a hashed or causal namespace into operations for the servers. It does not
+ * check whether a causal namespace supports an operation, because the servers do.
+ */
 export class HashedStore implements Store {
   readonly kind: NamespaceKind;
   readonly scope: WatchTokens;
@@ -122,8 +125,8 @@ export class HashedStore implements Store {
       return this.ask(OperationKind.Add, this.stored(key), toDecimal(amount), parts, sumIn);
     }
     return alone(this, key, options, (store, left) => {
-      // Under a lock, an add is a read and a compare-and-set, so the client checks `ifNotNegative`
-      // itself.
+      // An add that depends on a lock is sent as a read and a compare-and-set. The server does not
+      // see an add, so the client enforces `ifNotNegative` (the sum must not fall below 0).
       const plain = { ...left, ifNotNegative: undefined };
       return readAndWrite(store, key, plain, async (before, write) => {
         const value = checkedSum(before.found ? before.value : null, amount, ifNotNegative);
@@ -175,7 +178,10 @@ export class HashedStore implements Store {
     return watch.run(options.timeoutMs ?? timeoutMs);
   }
 
-  /** Returns a reader of whole buckets that uses the signal and timeout of one call. */
+  /**
+   * Returns the helper that scans, counts and watches use to read buckets. Its requests carry the
+   * given abort signal and timeout.
+   */
   reads({ signal, timeoutMs }: CallOptions): BucketReads {
     const { connection } = this;
     return new BucketReads(
@@ -201,8 +207,9 @@ export class HashedStore implements Store {
   private stored(key: Key): Key {
     const { number } = this.space;
     if (number > 0 || !isNamed(key)) return keyIn(number, key);
-    const why = 'keys that begin with the bytes ff ff are reserved for namespaces';
-    throw KvsError.ofCode(Code.Invalid, why, 'use another namespace than `default` for such keys');
+    const why =
+      'the key begins with the bytes ff ff, which kvs reserves in the namespace `default`';
+    throw KvsError.ofCode(Code.Invalid, why, 'use another namespace for such keys');
   }
 
   private conditional(write: KeyWrite): ConditionalWrite {
@@ -225,10 +232,11 @@ export class HashedStore implements Store {
     const { under, signal, timeoutMs } = options;
     const timeout = Timeout.of(connection, options);
     const writes = under === undefined ? changes : [this.partOf(under), ...changes];
-    // A lock's key is never in the namespace `default`, so the request must carry the client's view
-    // epoch, by which the server knows the namespace.
+    // Lock keys are in a named namespace, which a server with an old view may not know yet. So the
+    // request carries the epoch of the client's view, and such a server waits for that view.
     const context = under && factory.viewContext;
-    // Keeps the place in the call order, so that later calls on the keys wait for the retries.
+    // After a conflict, holds this call's place in the queue of calls on its keys, so that later
+    // calls cannot overtake the retries.
     let kept: CallPlace | undefined;
     const keep = (place: CallPlace): void => void (kept = place);
     try {
@@ -250,11 +258,15 @@ export class HashedStore implements Store {
   }
 
   /**
-   * Returns the condition "the lock is still held", as the first write of a transaction. Throws if
-   * the lock's namespace was deleted, or is in another cluster (I1).
+   * Returns an entry for a transaction that changes nothing, but fails the transaction unless the
+   * lock is still held. Throws if the lock belongs to a deleted namespace or another cluster (I1).
    */
   private partOf({ scope, key, token }: Fence): ConditionalWrite {
-    scope.assertCluster(this.scope.clusterId, 'the lock', 'take a lock in the cluster of the keys');
+    scope.assertCluster(
+      this.scope.clusterId,
+      'the lock',
+      'take the lock with the client that writes',
+    );
     const { view } = this.connection.views;
     const space = view && namespaceNumbered(view, scope.namespace);
     if (space?.deleted === true) {

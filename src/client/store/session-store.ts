@@ -46,7 +46,7 @@ export class SessionStore extends HashedStore {
       const hint = 'use the namespace without a session for ranges of keys';
       throw KvsError.ofCode(
         Code.Invalid,
-        'a causal session reads and writes only single keys, not ranges',
+        'a range of keys was requested in a causal session, which supports only single keys',
         hint,
       );
     }
@@ -74,7 +74,7 @@ function contextOf(token: string, { clusterId, namespaces }: View): Context {
   if (token === '') return NO_CONTEXT;
   const parts = TokenScope.split(token);
   if (parts === null || !/^[\w+/]*=*$/.test(parts.position)) throw unusable('cannot be read');
-  parts.origin.assertCluster(clusterId, 'the token of the session', HINT);
+  parts.origin.assertCluster(clusterId, 'the session token', HINT);
   const space = namespaceNumbered({ namespaces }, parts.origin.namespace);
   if (space?.deleted === true) {
     const why = `the session token belongs to ${namespaceText(space.name)}, which was deleted`;
@@ -91,5 +91,5 @@ function contextOf(token: string, { clusterId, namespaces }: View): Context {
 }
 
 function unusable(why: string): KvsError {
-  return KvsError.ofCode(Code.Invalid, `the token of the session ${why}; ${HINT}`);
+  return KvsError.ofCode(Code.Invalid, `the session token ${why}; ${HINT}`);
 }

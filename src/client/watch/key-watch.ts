@@ -76,7 +76,7 @@ export class KeyWatch {
    * changes.
    */
   private waitMs = 0;
-  /** True once the watch has its start positions. From then on, failed requests are retried. */
+  /** True once the watch knows where to start in each log. Failed requests are then retried. */
   private hasBegun = false;
 
   constructor(
@@ -120,7 +120,7 @@ export class KeyWatch {
     return this.reads.buckets(this.range);
   }
 
-  /** The logs that may hold keys of the range, each with its buckets that may hold them. */
+  /** The logs to watch, each with those of its buckets that can contain watched keys. */
   private get logs(): Pick<LogRow, 'log' | 'buckets'>[] {
     const { view, only } = this;
     if (only === null) return logsInPool(bucketOf(keyIn(this.namespace, ''), view), view);
@@ -129,8 +129,8 @@ export class KeyWatch {
   }
 
   /**
-   * Returns the current position of each log. Passes each log's version to `filter`, which drops
-   * changes that a snapshot already contains.
+   * Asks each log for its current position, and returns the positions. `filter` gets the current
+   * version of each log, so that it can later drop changes that the snapshot already contains.
    */
   private async begin(filter?: SnapshotFilter): Promise<LogPositions> {
     const { buckets } = this;
@@ -155,7 +155,10 @@ export class KeyWatch {
     return this.tokens.at(this.positions.token);
   }
 
-  /** Yields the current keys of the range, and perhaps keys outside it. */
+  /**
+   * Yields the current records of the watched range. It reads by prefix, so the caller must drop
+   * keys outside the range.
+   */
   private async *records(): AsyncGenerator<KeyVersion> {
     const { range } = this;
     const reads = this.reads.through((kind, key, parts) => this.insist(kind, key, parts));
@@ -173,8 +176,8 @@ export class KeyWatch {
   }
 
   /**
-   * Yields the current keys, then the changes made while they were read. Batches have no resume
-   * token until the snapshot is consistent.
+   * Yields the current keys, then the changes made while they were read. Batches carry no resume
+   * token until those changes are all yielded, because resuming earlier could miss keys.
    */
   private async *snapshot(filter: SnapshotFilter): AsyncGenerator<ChangeBatch> {
     const { range, view } = this;

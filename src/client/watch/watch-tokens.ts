@@ -3,7 +3,7 @@ import type { Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { TokenScope } from '../token-scope.js';
 
-const HINT = 'begin a new watch with a snapshot';
+const HINT = 'begin a new watch with the option `snapshot`, which first yields the current keys';
 /** Longest time in which a server reports progress, ms. */
 const PROGRESS_MS = 2000;
 
@@ -18,7 +18,7 @@ export class WatchTokens extends TokenScope {
   positionIn<T>(token: string, read: (text: string) => T | null): T {
     const parts = TokenScope.split(token);
     if (parts === null) throw refusal('is not a watch token');
-    parts.origin.assertEquals(this, 'the token', HINT);
+    parts.origin.assertEquals(this, 'the token to resume from', HINT);
     const position = read(parts.position);
     if (position === null) throw refusal('belongs to a watch of other keys');
     return position;
@@ -30,5 +30,5 @@ export class WatchTokens extends TokenScope {
 }
 
 function refusal(why: string): KvsError {
-  return KvsError.ofCode(Code.Invalid, `the token ${why}`, HINT);
+  return KvsError.ofCode(Code.Invalid, `the token to resume from ${why}`, HINT);
 }

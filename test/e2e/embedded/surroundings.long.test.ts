@@ -58,7 +58,7 @@ const ROWS: Row[] = [
   ['a missing TMPDIR', 'TMPDIR=$PWD/none', WORKS, /^FAILED .*ENOENT.*none/],
   ['no working directory', 'mkdir gone; cd gone; rmdir ../gone', /^NO_ACCESS .*working/, WORKS],
   ['128 descriptors', 'ulimit -n 128', WORKS, WORKS],
-  ['100 descriptors', 'ulimit -n 100', /^FAILED .*100 files, and needs 128/, WORKS],
+  ['100 descriptors', 'ulimit -n 100', /^FAILED .*files is 100, but the store needs 128/, WORKS],
   ['a limit for the size of files', 'ulimit -f 100', /^FAILED .*too large/, /^FAILED .*too large/],
 ];
 const ROWS_OF_ROOT: Row[] = [

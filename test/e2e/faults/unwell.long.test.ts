@@ -177,7 +177,7 @@ test('a cluster that loses most servers, then all', async () => {
     ),
   );
   expect(await errorOf(target)).toMatch(
-    /^NOT_ENOUGH_REPLICAS: .*1 of 3 in sync, 2 wanted; down: server \d, \d; start the missing/,
+    /^NOT_ENOUGH_REPLICAS: .*1 of 3 in sync, 2 needed; down: server \d, \d; start the missing/,
   );
   expect(await status('--leader', target.addresses)).toMatch(
     new RegExp(

@@ -65,7 +65,9 @@ export class Backend extends Finishing implements IQueueBackend {
     });
     if (ids.length === entries.length) return ids;
     const count = entries.length - ids.length;
-    const why = `the parent jobs of ${count} jobs changed during the call; all others were added`;
+    const why =
+      `${count} jobs were not added, because their parent jobs changed during the call; ` +
+      'all other jobs were added';
     throw new KvsError(
       'CONFLICT',
       why,
@@ -263,8 +265,10 @@ export class Backend extends Finishing implements IQueueBackend {
       return await this.run(operation, { bytes });
     } catch (error) {
       if (!isOversized(error)) throw error;
-      const what = `${tasks.length} jobs and the writes exceed one transaction (${error.message})`;
-      throw tooLarge(what, 'add one job with the writes, and let it add the others');
+      const what =
+        `${tasks.length} jobs and the keys written with them do not fit into one transaction ` +
+        `(${error.message})`;
+      throw tooLarge(what, 'add only one job with these writes, and let that job add the others');
     }
   }
 

@@ -125,7 +125,7 @@ export class Batcher {
       } else if (result === 'lost' && ++lost === MOST_LOST) {
         throw KvsError.ofCode(
           Code.Unavailable,
-          `${lost} attempts to commit job operations got no answer, and had no effect`,
+          `kvs did not answer ${lost} attempts to save changes to jobs; they were not saved`,
         );
       } else if (result === 'conflict' && ++attempts.conflicts > CONFLICTS_WITHOUT_PAUSE) {
         await sleep(backoffMs(attempts.conflicts - CONFLICTS_WITHOUT_PAUSE, CONFLICT_PAUSE_MS));

@@ -119,7 +119,9 @@ export class Bulk {
       options.atCommit?.(tx);
     });
     return this.complete().catch((error: Error) => {
-      const why = `all ${this.count} changes to jobs are committed, but not all are applied yet`;
+      const why =
+        `kvs has saved all ${this.count} changes to jobs, but this call failed while ` +
+        'applying them';
       const hint = 'do not repeat the call; a worker will carry out the rest';
       throw new KvsError('OUTCOME_UNKNOWN', `${why}: ${error.message}`, hint, 6, false, 'unknown');
     });
@@ -162,7 +164,9 @@ export class Bulk {
 
   private async setPlan(tx: Transaction, plan: Plan): Promise<void> {
     if (this.chunks > 0 && (await tx.get(this.key('plan'))) === null) {
-      const why = `the call made no progress for ${OWNER_TTL_MS / 1000} s; nothing was changed`;
+      const why =
+        `the bulk operation on jobs was cancelled, because it stalled for ` +
+        `${OWNER_TTL_MS / 1000} s; nothing was changed`;
       throw KvsError.ofCode(Code.Conflict, why, 'call again');
     }
     tx.set(this.key('plan'), plan);
@@ -178,7 +182,7 @@ export class Bulk {
       if (done) chunk += 1;
     }
     if (results.length < this.count)
-      throw new Error('the results of the bulk operation on jobs have expired');
+      throw new Error('the results of the bulk operation expired before this call read them');
     await this.store.producers
       .run((tx) => {
         this.forget(tx);

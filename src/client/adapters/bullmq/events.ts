@@ -46,10 +46,11 @@ export class Events {
         revision > 0 && ((await this.namespace.get(this.key))?.version ?? 0) > after;
       this.passed = error.oldestRevision ?? (await this.namespace.revision());
       const why =
-        `the queue's events up to revision ${this.passed} were compacted before ` +
-        'they were read';
+        'this listener fell behind, and missed queue events that kvs has already deleted ' +
+        `(up to revision ${this.passed})`;
       const hint =
-        'read the state of the jobs that you wait for, or give the namespace a longer history';
+        'read the state of the jobs that you wait for; to keep events longer, use a namespace ' +
+        'made with `kvs-client namespace create NAME --kind ordered --history 6h`';
       if (isMissing) this.onGap(KvsError.ofCode(Code.Compacted, why, hint));
       return null;
     }

@@ -80,13 +80,15 @@ export function checkedSize(keys: Keys, job: Job): number {
   const asChild = parent && `${keys.of(parent.queueKey).children(parent.id!)}${keys.name}:${id}`;
   const longest = [keys.logRow(id, 0), keys.deduplication(deduplicationId), asChild ?? ''];
   if (longest.some((key) => Buffer.byteLength(key) > KEY_BYTES || !key.isWellFormed())) {
-    const what = "a job's ids and the name of its queue do not fit into a key of 3 KiB of UTF-8";
+    const what =
+      "the job's id or deduplication id is too long (3 KiB with the queue's name and the " +
+      "parent's id), or is not valid Unicode";
     throw tooLarge(what, 'use a hash as the id');
   }
   const bytes = Buffer.byteLength(JSON.stringify(job));
   if (bytes <= JOB_BYTES) return bytes;
   const what = `the job has ${bytes} bytes as JSON; the limit is ${JOB_BYTES} (1 MiB)`;
-  throw tooLarge(what, 'store the data elsewhere, and give the job its key');
+  throw tooLarge(what, 'store the data under a key of its own, and put that key in the job');
 }
 
 /** Returns the keys that `readJob` reads. */

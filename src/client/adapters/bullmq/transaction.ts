@@ -236,7 +236,7 @@ export class Transaction {
       this.hasClash ||= this.own.size > 0;
       const check = { if: conditions, do: [] };
       if (this.attempts.conflicts > 0 && !(await this.namespace.transact(check)).succeeded) {
-        throw notMet('a condition of the transaction does not hold');
+        throw notMet('an `if` condition of the writes that accompany the jobs is false');
       }
     }
     this.ownSteps += Math.max(conditions.length, own.do.length);

@@ -188,8 +188,10 @@ export class MessageLog {
     this.#notify();
     const { length } = this.#queue.splice(0);
     if (length === 0) return;
-    const why = `the adapter has closed before kvs confirmed ${length} messages and sessions`;
-    const hint = 'await `io.close()` before you close the client of kvs';
+    const why =
+      `the Socket.IO adapter closed before kvs confirmed ${length} messages or saved sessions, ` +
+      'which may be lost';
+    const hint = 'await `io.close()` before you close the kvs client';
     this.callbacks.onError(new KvsError('CLOSED', why, hint, 1, false, 'unknown'));
   }
 
@@ -271,10 +273,12 @@ export class MessageLog {
     // A message is rather lost, which is reported, than repeated.
     if (this.#batch !== null) this.#batch.isSeen = true;
     const why =
-      'Socket.IO messages were compacted before this server read them, so its clients reconnect';
-    this.callbacks.onError(
-      KvsError.ofCode(Code.Compacted, why, 'give the namespace a longer history'),
-    );
+      'this Socket.IO server fell behind and missed messages that kvs has already deleted, so ' +
+      'its clients reconnect';
+    const hint =
+      'use a kvs namespace that keeps messages longer ' +
+      '(`kvs-client namespace create NAME --kind ordered --history 6h`)';
+    this.callbacks.onError(KvsError.ofCode(Code.Compacted, why, hint));
     this.callbacks.onGap();
     return version - 1;
   }
@@ -418,5 +422,8 @@ async function* replay(
       if (version >= last) return;
     }
   }
-  throw KvsError.ofCode(Code.Unavailable, 'the history of Socket.IO messages was not read in time');
+  throw KvsError.ofCode(
+    Code.Unavailable,
+    'the messages that a reconnecting Socket.IO client missed could not be read in time',
+  );
 }
