@@ -93,7 +93,7 @@ function allowed(address: string, usualPort: number, isInsecure: boolean): strin
   if (isSocketPath(host)) throw CommandError.usage('--dev listens only on TCP ports', hint);
   if (isInsecure || isLoopback(host)) return formatAddress(host, port);
   throw CommandError.usage(
-    `--dev has no certificates, so all data would be open at ${address}`,
+    `--dev has no certificates, so anyone who can reach ${address} could read and write all data`,
     `${hint}, or accept that with --insecure, as in a container`,
   );
 }
@@ -134,7 +134,8 @@ export async function startDev(settings: DevSettings, log: Logger): Promise<Runn
   const isShared = await ownership.listen(dataDir).then(
     () => true,
     // A container may have no place for sockets.
-    (error: Error) => void log.warn(`\`open\` cannot attach to this store: ${error.message}`),
+    (error: Error) =>
+      void log.warn(`other processes cannot use this store through \`open()\`: ${error.message}`),
   );
   const running = await startStandalone({ ...settings, ...sizes, dataDir, addresses, log }, fence);
   if (isShared) await ownership.serve(running.listen);

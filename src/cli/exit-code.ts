@@ -104,7 +104,7 @@ function fileFailure(systemCode: string, path: string): Failure {
   const kind = path.endsWith('/') ? 'directory' : 'file';
   const rows: Record<string, [ErrorCode, string, string]> = {
     ENOENT: ['FILE_NOT_FOUND', `there is no ${kind} ${path}`, 'check the name'],
-    EACCES: ['NO_ACCESS', `${path} may not be opened`, 'check its permissions'],
+    EACCES: ['NO_ACCESS', `access to ${path} is denied`, 'check its permissions'],
     EEXIST: ['FILE_EXISTS', `${path} exists`, 'name another file'],
     EISDIR: ['NOT_A_FILE', `${path} is a directory`, 'name a file'],
   };

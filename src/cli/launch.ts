@@ -51,7 +51,7 @@ export function directoryInUse({ dataDir, options }: Launch): CommandError {
   return new CommandError(
     'IN_USE',
     `${dataDir} is in use by another process; nothing was changed`,
-    `stop that process first, or give a further server its own --data-dir: ${another}`,
+    `stop that process first, or give this server its own --data-dir: ${another}`,
     Exit.Refused,
   );
 }

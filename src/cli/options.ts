@@ -157,7 +157,8 @@ export const UNDECODED = '\uFFFD';
 export function refuseUndecoded(program: Command, argv: readonly string[]): void {
   const at = argv.findIndex((argument) => argument.includes(UNDECODED));
   if (at >= 0) {
-    const hint = 'use --key-format hex for such keys, and - (standard input) for such values';
+    const hint =
+      'give a binary key with --key-format hex, and a binary value as - (standard input)';
     throw CommandError.usage(`argument ${at + 1} is not UTF-8`, hint);
   }
   for (const option of program.options) {

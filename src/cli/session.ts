@@ -198,7 +198,10 @@ export class Session {
     // Node.js skips invalid characters, so the decoded key is compared with the input.
     const isWhole = key.toString(keyFormat) === (keyFormat === 'hex' ? text.toLowerCase() : text);
     if (isWhole) return key;
-    throw CommandError.usage(`a key is not ${keyFormat}`, 'correct it, or leave out --key-format');
+    throw CommandError.usage(
+      `a key is not valid ${keyFormat}`,
+      'correct it, or leave out --key-format',
+    );
   }
 
   /** Formats a key for a line of text. */
@@ -227,7 +230,7 @@ export class Session {
     const { namespace } = this;
     if (namespace === undefined) {
       const hint = 'name it with --namespace or KVS_NAMESPACE';
-      throw CommandError.usage('this command needs an ordered namespace', hint);
+      throw CommandError.usage('this command needs an ordered namespace, but none was named', hint);
     }
     await this.withClient((client) => {
       return use(internals(client.namespace(namespace, { kind: 'ordered' })).detailed);
@@ -238,7 +241,10 @@ export class Session {
   async value(text: string): Promise<string | Uint8Array> {
     if (text !== '-') return text;
     if (this.stdinTaken) {
-      throw CommandError.usage('standard input can be read only once', 'use "-" for one value');
+      throw CommandError.usage(
+        'standard input can be read only once',
+        'use "-" for only one value',
+      );
     }
     this.stdinTaken = true;
     const pieces: Buffer[] = [];

@@ -14,7 +14,7 @@ export function checkedOutput(report: (failure: CommandError) => void): Terminal
   return stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
     if (code === 'EPIPE') process.exit(Exit.ClosedPipe);
     const what = `the output is not complete: ${message}`;
-    const hint = 'discard it; what the command has changed is kept';
+    const hint = 'do not use the partial output; any changes that the command made in kvs are kept';
     report(new CommandError('OUTPUT', what, hint, Exit.Unknown));
     process.exit(Exit.Unknown);
   });

@@ -13,7 +13,8 @@ export function notifyManager(state: 'READY=1' | 'STOPPING=1', log: Logger): voi
     if (error === null) return;
     const why = error.message.trim().replaceAll(/\s*\n\s*/g, ' ');
     log.warn(
-      `the service manager was not notified of ${state}: ${why}; use Type=exec instead of notify`,
+      `the service manager was not notified of ${state}: ${why}; in the systemd unit, ` +
+        'use Type=exec instead of Type=notify',
     );
   });
 }

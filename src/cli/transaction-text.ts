@@ -35,7 +35,7 @@ export function conditionIn(line: string, place: string, keyOf: KeyOf): Conditio
     CONDITION.exec(line.trim()) ?? [];
   const [field] = FIELDS.find((names) => names.includes(name)) ?? [];
   if (field === undefined || (end !== undefined && prefix !== undefined)) {
-    throw wrong(place, 'is not like mod("KEY") > 0');
+    throw wrong(place, 'does not have a form such as mod("KEY") > 0');
   }
   const text = unquoted(operand, place);
   const wanted = field === 'value' ? text : (field === 'lease' ? leaseIn : numberIn)(text, place);
@@ -64,7 +64,7 @@ export function actionIn(line: string, place: string, keyOf: KeyOf): Action {
         return keys === null ? { delete: key, previous } : { deleteAll: keys, previous };
     }
   }
-  throw wrong(place, 'is not like put KEY VALUE, get KEY or del KEY');
+  throw wrong(place, 'does not have the form put KEY VALUE, get KEY or del KEY');
 }
 
 /** Separates the options of a step from its words. A quoted word is never an option. */

@@ -27,7 +27,10 @@ export function unknownName(program: Command, error: CommanderError): CommandErr
   if (error.code === 'commander.unknownOption') {
     const [name] = OPTION_NAME.exec(command.args.find((one) => /^-\D/.test(one)) ?? '') ?? [];
     if (name === undefined) {
-      return refusal('an argument that begins with "-" is not an option', isClient && AFTER_DASHES);
+      return refusal(
+        'an argument begins with "-", but is not a known option',
+        isClient && AFTER_DASHES,
+      );
     }
     const advice = optionLike(name, options) ?? adviceFor(name, options) ?? similar;
     const takesText = advice === undefined && command.registeredArguments.length > 0;

@@ -137,7 +137,9 @@ export async function follow(
     } catch (error) {
       const { code, message } = failureOf(error);
       if (performance.now() - answeredMs < SILENT_MS) return `${message}; still trying`;
-      const hint = 'the change continues; `kvs-client status` shows it';
+      const hint =
+        'only the waiting has failed, and the change continues; ' +
+        '`kvs-client status` shows its progress';
       // The command has taken effect, so no exit code that means "nothing changed" fits.
       throw new CommandError(code, message, hint, Exit.Unknown);
     }
@@ -145,7 +147,8 @@ export async function follow(
     clusterId ??= answer.clusterId;
     if (answer.clusterId !== clusterId) {
       const what = `the view leader belongs to cluster ${answer.clusterId} now, not ${clusterId}`;
-      const hint = 'stop no server; if the view leader lost its disk, start it with --recover';
+      const hint =
+        'do not stop any server; if the view leader lost its disk, start it with --recover';
       throw new CommandError('WRONG_CLUSTER', what, hint, Exit.Unknown);
     }
     return look(answer);

@@ -267,14 +267,14 @@ function placeOptions(
   // Settings are printed by --check-config.
   if ([viewStore, moveFrom].some((place) => /:\/\/.*@/.test(place))) {
     throw CommandError.usage(
-      'the URL of a view store has credentials',
-      'pass the credentials as options instead',
+      'the URL in --view-store or --move-from contains credentials',
+      'pass them with options such as --etcd-user and --etcd-password-file instead',
     );
   }
   if (moveFrom === viewStore) {
     throw CommandError.usage(
       '--move-from and --view-store name the same store',
-      'give --move-from the former view store',
+      'name the old store with --move-from, and the new one with --view-store',
     );
   }
   if (
@@ -282,7 +282,7 @@ function placeOptions(
     advertise === undefined &&
     isWildcard(parseAddress(listen, 0)[0])
   ) {
-    const what = `other view leaders cannot connect to ${listen}`;
+    const what = `other view leaders cannot connect to ${listen}, which is a wildcard address`;
     throw CommandError.usage(what, "give this machine's address with --advertise");
   }
   return {

@@ -162,7 +162,10 @@ test('ok-to-stop refuses a server from which another one may be repairing (M3)',
   }));
   const fakes = { client, status: { ...status, members } };
   const { code, stdout } = await kvsClient(['server', 'ok-to-stop', '1'], fakes);
-  expect([code, stdout]).toEqual([4, expect.stringContaining('server 3 may need it to repair')]);
+  expect([code, stdout]).toEqual([
+    4,
+    expect.stringContaining('server 3 may need data from server 1 to repair'),
+  ]);
   expect((await kvsClient(['server', 'ok-to-stop', '3'], fakes)).code).toBe(0);
 });
 

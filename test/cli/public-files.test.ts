@@ -168,7 +168,7 @@ const REFUSED: [string, Buffer, RegExp][] = [
   [
     'a table without a header',
     Buffer.from('2026-01-02,17.5,3\n2026-01-03,18.5,4\n2026-01-04,16.5,5\n'),
-    /data instead of names/,
+    /data instead of column names/,
   ],
   ...[
     '1,"North Port","Aland",60.1\n2,"South Port","Bland",-3.5\n',
@@ -179,7 +179,7 @@ const REFUSED: [string, Buffer, RegExp][] = [
   ].map((text): [string, Buffer, RegExp] => [
     `the table ${JSON.stringify(text)}`,
     Buffer.from(text),
-    /data instead of names.*--columns.*--header/,
+    /data instead of column names.*--columns.*--header/,
   ]),
   [
     'a table whose first column is no key',

@@ -354,7 +354,10 @@ test.each([
   ['often', 'key often'],
   [Row.state, 'the history'],
   [blockRow(42), 'the history'],
-  [Row.rangeTombstone, 'the last large delete of namespace ordered; the backup may have its keys'],
+  [
+    Row.rangeTombstone,
+    'the last large delete of namespace ordered; the backup may therefore contain keys that were deleted',
+  ],
 ])('a backup names the lost row %j, and has the intact keys (D7)', async (row, named) => {
   const from = source();
   const keys = keysOf(from.run(1, asked(read()))).filter((key) => key !== row);

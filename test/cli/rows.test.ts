@@ -113,8 +113,8 @@ describe('NDJSON', () => {
       '1',
       'not a JSON object in UTF-8',
       'not a JSON object in UTF-8',
-      '"id" is neither a string nor a whole number',
-      '"id" is neither a string nor a whole number',
+      'the key field "id" is neither a string nor a whole number',
+      'the key field "id" is neither a string nor a whole number',
       'not a JSON object in UTF-8',
       'two',
     ]);

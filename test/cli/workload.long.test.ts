@@ -359,7 +359,7 @@ describe('kvs-client bench', () => {
         ['--workload', 'data/production-cache-workloads.csv'],
         'the workload file has several mixes of operations',
       ],
-      [['--workload', 'data/navaids.csv', '--mix', 'x'], 'holds no mixes'],
+      [['--workload', 'data/navaids.csv', '--mix', 'x'], 'is not a valid workload file'],
       [['--value-size', '2MiB'], 'A value has from 1 byte to 1.5MiB'],
     ] as const;
     for (const [args, what] of refusals) {

@@ -77,11 +77,11 @@ export class Backup {
         if (error instanceof BrokenHistory) this.broken.add(error.namespace);
         else if (!isPassing(error)) throw error;
         else if (attempt >= ATTEMPTS + this.broken.size) {
-          const what = `${ATTEMPTS} attempts have failed, the last one because ${error.message}`;
+          const what = `the backup has failed ${ATTEMPTS} times; last error: ${error.message}`;
           throw new CommandError('UNAVAILABLE', what, 'see `kvs-client status`', Exit.Unavailable);
         }
         this.callbacks.interrupted.throwIfAborted();
-        this.callbacks.note(`starting again: ${error.message}`);
+        this.callbacks.note(`the backup is starting again: ${error.message}`);
         await this.writer.rewind();
       }
     }
@@ -131,7 +131,9 @@ export class Backup {
       if (isDeleted(view, namespaceOf(stored))) continue;
       const what = describeRecord(stored, view, (key) => printable(fromBinary(key)));
       places.add(
-        plainKey(stored) === Row.rangeTombstone ? `${what}; the backup may have its keys` : what,
+        plainKey(stored) === Row.rangeTombstone
+          ? `${what}; the backup may therefore contain keys that were deleted`
+          : what,
       );
     }
     for (const place of places) this.callbacks.note(`left out because of damage: ${place}`);

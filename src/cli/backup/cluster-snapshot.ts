@@ -49,7 +49,8 @@ export async function askEachLog(
     if (performance.now() > deadlineMs) {
       throw KvsError.ofCode(
         Code.Unavailable,
-        `a primary server has not received the cluster view of epoch ${epoch} in time`,
+        "a primary server has not received the cluster's current configuration " +
+          `(epoch ${epoch}) in time`,
       );
     }
     const asked = missing.map((bucket) => calls.snapshot(bucket, snapshotRequest(step)));
@@ -145,7 +146,9 @@ export class ClusterSnapshot {
     const request = snapshotRequest(SnapshotStep.Read, { ...what, id: this.id, server });
     const result = await this.calls.snapshot(bucket, request);
     if (!result.found)
-      throw new SnapshotGone(`server ${server} has lost its snapshot for the backup`);
+      throw new SnapshotGone(
+        `server ${server} has lost its snapshot of the data that the backup was reading`,
+      );
     return result;
   }
 

@@ -67,12 +67,14 @@ export async function verify(
   let attempt!: ReturnType<typeof attemptOf>;
   let contents: Contents | null = null;
   for await (const { block, end: bytes } of blocksOf(source)) {
-    if (contents !== null) throw badBackup(`${name} has data after its last block`);
+    if (contents !== null)
+      throw badBackup(`${name} has unexpected data after the end of the backup`);
     const { header, history, end } = block;
     if (header !== undefined) attempt = attemptOf(name, header, bytes);
     const spaceOf = (number: number): SavedSpace => {
       const saved = attempt.spaces.get(number);
-      if (saved === undefined) throw badBackup(`${name} has records of an unknown namespace`);
+      if (saved === undefined)
+        throw badBackup(`${name} is inconsistent: it has records of an unknown namespace`);
       return saved;
     };
     for (const { namespace } of recordsIn(block)) spaceOf(namespace).records += 1;
@@ -88,7 +90,8 @@ export async function verify(
     }
     onProgress(bytes);
   }
-  if (contents === null) throw badBackup(`${name} is not complete: its backup was interrupted`);
+  if (contents === null)
+    throw badBackup(`${name} is not complete: the backup was interrupted while it was written`);
   const spaces = Array.from(contents.spaces.values());
   const records = spaces.reduce((sum, one) => sum + one.records, 0);
   if (records === contents.records && spaces.every(({ isWhole }) => isWhole)) return contents;
@@ -116,7 +119,7 @@ function viewOf(name: string, { view }: BackupHeader): View {
   } catch (error) {
     if (!(error instanceof WireError)) throw error;
   }
-  throw badBackup(`${name} has no valid cluster view`);
+  throw badBackup(`${name} has no valid description of the cluster that was backed up`);
 }
 
 function hasValidNames({ build }: BackupHeader, view: View): boolean {

@@ -121,7 +121,7 @@ async function* withCheckedHeader(source: BackupSource): AsyncGenerator<Uint8Arr
   }
   if (HEADER.test(head)) return;
   if (head.startsWith(AGE_START)) throw refusal(source, OTHER_KEY);
-  const hint = 'if you know where it is from, leave out --backup-key-file and KVS_BACKUP_KEY_FILE';
+  const hint = 'if you trust this backup, leave out --backup-key-file and KVS_BACKUP_KEY_FILE';
   throw refusal(source, 'is not encrypted, so the key cannot authenticate it', hint);
 }
 

@@ -71,8 +71,9 @@ export function refuseOtherKind({ saved: { space }, name }: RestoreTarget, view:
     kindOf(one) + (one.ttlMs > 0 ? ` with a time to live of ${durationText(one.ttlMs)}` : '');
   if (kindOf(present) === kindOf(space) && present.ttlMs === space.ttlMs) return;
   const [here, saved] = [present, space].map(described);
-  const what = `namespace ${name} is ${here} here, and ${saved} in the backup`;
-  const hint = 'nothing was written; restore it beside that one with `--namespace NAME --as OTHER`';
+  const what = `namespace ${name} is ${here} in this cluster, but ${saved} in the backup`;
+  const hint =
+    'nothing was written; restore it under another name with `--namespace NAME --as OTHER`';
   throw new CommandError('NAMESPACE', what, hint, Exit.Refused);
 }
 
@@ -97,7 +98,8 @@ export function refuseOlderCluster({ build, view: saved }: Contents, view: View)
   const [needed, active] = [protocolOf(saved), protocolOf(view)];
   if (needed <= active) return;
   throw new IncompatibleBuild(
-    `the backup, written by kvs ${build}, has protocol version ${needed}, the cluster ${active}`,
+    `the backup is too new for this cluster: kvs ${build} wrote it with protocol ` +
+      `version ${needed}, but the cluster uses version ${active}`,
     'upgrade the cluster, and run `kvs-client upgrade finalize`',
   );
 }
@@ -116,8 +118,8 @@ export function versionFloorOf({ version, createdMs }: Contents, wallMs: number)
 /** Returns the error for a floor that the backup has chosen, and not the clock. */
 export function versionsAhead(floor: number): CommandError {
   const what =
-    'restoring this backup would raise the version numbers of all keys in the cluster to ' +
-    `${floor}, which is ahead of the clock; nothing was written`;
+    'restoring this backup would raise the version numbers of the whole cluster to ' +
+    `${floor}, which is implausibly high for the current date; nothing was written`;
   const hint = 'check the clock of this machine; if you trust the backup, add --with-versions';
   return new CommandError('VERSIONS_AHEAD', what, hint, Exit.Refused);
 }

@@ -199,7 +199,8 @@ export class Restore {
     if (isDeepStrictEqual(saved, settingsOf(view, view))) return;
     if (!areAccepted) {
       this.callbacks.note(
-        `the cluster keeps its settings; the backup has ${JSON.stringify(saved)}`,
+        'the cluster keeps its settings, although the backup has different ones: ' +
+          JSON.stringify(saved),
       );
       return;
     }
@@ -238,8 +239,8 @@ export class Restore {
       // Otherwise it would repeat fencing tokens of a cluster that an earlier restore has filled.
       await keys.inside.restore(RAISE);
       this.callbacks.note(
-        `namespace ${name} has revisions already, so it gets only present keys without a lease, ` +
-          'as new writes; it has the history and the leases only if an earlier restore wrote them',
+        `namespace ${name} has already been written to, so only the backup's current keys ` +
+          'without a lease are restored, as new writes; this run restores no history or leases',
       );
     }
     return epoch;
@@ -363,7 +364,9 @@ export class Restore {
     }
     if (!areAccepted) {
       const again = [...this.resumeWith, '--with-users'].join(' ');
-      this.callbacks.note(`to add these users and permissions, run it again with ${again}`);
+      this.callbacks.note(
+        `to add these users and permissions, run the restore again with ${again}`,
+      );
       this.usersLeftOut = users.length;
       return;
     }

@@ -102,7 +102,10 @@ export class S3Bucket {
       // The library's pauses between its attempts ignore the signal, but take less than 1 s.
       const abortSignal = AbortSignal.timeout(ABORT_MS - 1000);
       await s3.abortMultipartUpload(upload, { abortSignal }).catch(() => {
-        this.options.note(`an unfinished upload of ${name} may be left`);
+        this.options.note(
+          `an unfinished upload of ${name} could not be aborted, ` +
+            'and may still take up space in the S3 bucket',
+        );
       });
     };
     const refuseExisting = async (): Promise<void> => {
@@ -281,7 +284,7 @@ function translated(error: S3Failure, target: string): CommandError {
   const status = error.$metadata?.httpStatusCode;
   const what = `${target}: ${error.message || (error.code ?? error.name)}`;
   if (status === 401 || status === 403 || error.name === 'CredentialsProviderError') {
-    const hint = 'check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the profile or the role';
+    const hint = 'check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the AWS profile or the role';
     // Providers that need the bucket in the host name answer with 403.
     const more = 'and its permissions; some servers need AWS_S3_ADDRESSING_STYLE=virtual';
     return new CommandError('S3_DENIED', what, `${hint}, ${more}`, Exit.NotAllowed);

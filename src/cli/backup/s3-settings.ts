@@ -29,7 +29,7 @@ export async function s3Settings(): Promise<S3Settings> {
   if (!STYLES.includes(style)) {
     const hint = `set AWS_S3_ADDRESSING_STYLE, or addressing_style of the profile, to one of`;
     throw CommandError.usage(
-      `"${style}" is not an addressing style`,
+      `"${style}" is not an addressing style of S3`,
       `${hint} ${STYLES.join(', ')}`,
     );
   }
@@ -60,7 +60,7 @@ async function trustedCas(): Promise<Buffer | undefined> {
   if (path === undefined) return undefined;
   return readFile(path).catch(({ message }: Error) => {
     const hint = 'check AWS_CA_BUNDLE, or ca_bundle of the profile';
-    throw CommandError.usage(`cannot read the CAs of S3: ${message}`, hint);
+    throw CommandError.usage(`cannot read the CA certificates for S3: ${message}`, hint);
   });
 }
 
@@ -74,5 +74,8 @@ function fixedPartBytes(): number | undefined {
   } catch {
     // The refusal below names the variable.
   }
-  throw CommandError.usage(`KVS_S3_PART_SIZE is "${text}"`, 'give a size from 5MiB to 1GiB');
+  throw CommandError.usage(
+    `KVS_S3_PART_SIZE is "${text}", which is not a valid part size`,
+    'give a size from 5MiB to 1GiB',
+  );
 }

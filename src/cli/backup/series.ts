@@ -49,7 +49,9 @@ export async function newestIn(folder: BackupFolder): Promise<string> {
     );
   }
   const what = `${folder.name} has backups of ${targets.length} clusters`;
-  const hint = `name one; \`backup verify\` shows what it has. The newest of each: `;
+  const hint =
+    'name one backup file (`kvs-client backup verify` shows its contents); ' +
+    'the newest of each cluster: ';
   throw new CommandError('AMBIGUOUS', what, hint + targets.join(' '), Exit.Refused);
 }
 
@@ -72,7 +74,7 @@ export async function removeOlder(
     await folder.removeUnfinished((name) => isBefore(parse(name), atMs - UNFINISHED_MS));
   } catch (error) {
     const { code, message, hint, exitCode } = failureOf(error);
-    const what = `the backup is complete, but older ones may be left: ${message}`;
+    const what = `the backup is complete, but removing older ones failed: ${message}`;
     throw new CommandError(code, what, hint, exitCode);
   }
 }

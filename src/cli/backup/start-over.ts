@@ -19,7 +19,10 @@ export async function startOver(
     grants.filter(({ namespace }) => namespace === name).map((grant) => ({ user, grant })),
   );
   // An interruption would otherwise leave no record of them.
-  note(`namespace ${name} is created again with ${JSON.stringify({ ...settings, granted })}`);
+  note(
+    `namespace ${name} is deleted and created again with these settings and permissions: ` +
+      JSON.stringify({ ...settings, granted }),
+  );
   try {
     await namespaces.delete(name);
     const { epoch } = await namespaces.create(name, settings);
@@ -27,7 +30,9 @@ export async function startOver(
     return epoch;
   } catch (error) {
     const { code, message } = failureOf(error);
-    const hint = `give namespace ${name} the settings and permissions above, and try again`;
+    const hint =
+      `recreating namespace ${name} may be unfinished: ` +
+      'give it the settings and permissions printed above, and try again';
     throw new CommandError(code, message, hint, Exit.Unknown);
   }
 }

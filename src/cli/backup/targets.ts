@@ -81,7 +81,11 @@ function leaveOpen(): Promise<void> {
 }
 
 function refuseTerminal(name: string, { isTTY }: { readonly isTTY?: boolean }): void {
-  if (isTTY === true) throw CommandError.usage(`${name} is a terminal`, 'use a pipe or a file');
+  if (isTTY === true)
+    throw CommandError.usage(
+      `${name} is a terminal, but a backup is binary data`,
+      'use a pipe or a file',
+    );
 }
 
 /** Returns null for a path. Throws for another scheme. */
@@ -90,10 +94,11 @@ function s3AddressOf(target: string): S3Address | null {
   if (bucket !== undefined) return { bucket, key };
   const hint = 'name a path, s3://BUCKET/KEY, or - for a pipe';
   if (target === '' || /^s3:/i.test(target)) {
-    throw CommandError.usage(`"${target}" is not a valid target`, hint);
+    throw CommandError.usage(`"${target}" is not a valid location for a backup`, hint);
   }
   const [scheme] = /^[a-z][a-z\d+.-]*:\/\//i.exec(target) ?? [];
-  if (scheme !== undefined) throw CommandError.usage(`${scheme} is not supported`, hint);
+  if (scheme !== undefined)
+    throw CommandError.usage(`${scheme} is not supported for backups`, hint);
   return null;
 }
 

@@ -29,7 +29,7 @@ export function failureOfCall(error: CallError, address: string, mayHaveEffect: 
   if (!isOfProcess && mayHaveEffect) {
     const { what } = causeOf(error.reason, address);
     const hint =
-      'the call may have taken effect, or may do so later: read the data that it changes';
+      'the call may have taken effect, or may do so later: read the affected data to find out';
     return KvsError.ofCode(Code.OutcomeUnknown, what, hint);
   }
   if (!isOfProcess && [STATUS.UNAVAILABLE, STATUS.DEADLINE_EXCEEDED].includes(error.status)) {

@@ -54,7 +54,8 @@ export function addBackupCommands(program: Command, session: Session): void {
     .addHelpText('after', '\nExample:\n  $ kvs-client backup keygen backup.key')
     .action(async (file: string) => {
       (await import('../backup/encryption.js')).createKey(file);
-      const advice = 'keep a copy apart from the backups, which cannot be restored without it';
+      const advice =
+        'keep a copy of this key apart from the backups, which cannot be restored without it';
       await session.output.result({ file }, `wrote ${file}; ${advice}`);
     });
   backup
@@ -98,7 +99,10 @@ function addRestoreCommand(program: Command, session: Session): void {
       const isNamed = program.getOptionValueSource('namespace') === 'cli';
       const namespace = isNamed ? session.namespace : undefined;
       if (options.as !== undefined && !isNamed) {
-        throw CommandError.usage('--as requires --namespace', 'name the namespace of the backup');
+        throw CommandError.usage(
+          '--as requires --namespace',
+          'add --namespace to say which namespace of the backup gets the new name',
+        );
       }
       const key = await keyOf(session);
       const source = await sourceAt(target, contextOf(session));
@@ -141,7 +145,7 @@ function callbacksOf(session: Session, progress: Progress, text: () => string): 
 function noteDamage({ output }: Session, places: number): void {
   if (places === 0) return;
   const what = `the backup lacks records in ${plural(places, 'place')}`;
-  output.note(`${what}, because every copy of a record is damaged`);
+  output.note(`${what}, where every copy in the cluster is damaged`);
 }
 
 async function backUp(session: Session, target: string, keep?: number): Promise<void> {
@@ -171,7 +175,10 @@ async function backUp(session: Session, target: string, keep?: number): Promise<
     await internals(client)
       .recordBackup(Math.max(0, Date.now() - takenMs))
       .catch((error: unknown) => {
-        output.note(`the status may not show this backup: ${failureOf(error).message}`);
+        output.note(
+          'the backup is complete, but `kvs-client status` may not show it: ' +
+            failureOf(error).message,
+        );
       });
     if (folder !== null && keep !== undefined) await removeOlder(folder, file, keep, context.note);
   });
@@ -255,7 +262,9 @@ async function verify(session: Session, source: BackupSource): Promise<void> {
 function noteGaps(session: Session, { damaged, omitted }: Contents): void {
   noteDamage(session, damaged);
   for (const { name } of omitted) {
-    session.output.note(`the backup lacks namespace ${name}, which was being restored`);
+    session.output.note(
+      `the backup lacks namespace ${name}, which was being restored when the backup was made`,
+    );
   }
 }
 

@@ -169,7 +169,7 @@ async function mixesIn(file: string, read: (text: string) => Mix[]): Promise<Mix
   try {
     return read(text);
   } catch (error) {
-    const what = `${file} holds no mixes: ${(error as Error).message}`;
+    const what = `${file} is not a valid workload file: ${(error as Error).message}`;
     throw CommandError.usage(what, 'see data/README.md for the columns');
   }
 }

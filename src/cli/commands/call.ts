@@ -71,7 +71,8 @@ async function call(
     if (!isDescribed && hasNamespace && found.name === 'KeyValueService') {
       throw CommandError.usage(
         '`call` sends the request unchanged, so it cannot apply the selected namespace',
-        'leave out --namespace and KVS_NAMESPACE, and name it in the field `namespace`',
+        'leave out --namespace and KVS_NAMESPACE, ' +
+          'and name the namespace in the field `namespace` of the request',
       );
     }
     if (isDescribed) await describe(session, method);

@@ -126,7 +126,9 @@ async function showMembers(session: Session): Promise<void> {
 
 /** Notes that the view leader does not confirm the view. Returns the result of `silentIn`. */
 function lastKnown(session: Session, view: View, problem: string): ReturnType<typeof silentIn> {
-  session.output.note(`${problem}; this is the last known view, of epoch ${view.epoch}`);
+  session.output.note(
+    `${problem}; this is the last known view of the cluster, from epoch ${view.epoch}`,
+  );
   return silentIn(session, view);
 }
 

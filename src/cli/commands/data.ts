@@ -237,7 +237,7 @@ async function del(
   if (options.ifVersion !== undefined && keys.length > 1) {
     throw CommandError.usage(
       '--if-version takes only one key',
-      'use setr --del KEY --if KEY=VERSION',
+      'for several keys, use setr --del KEY --if KEY=VERSION',
     );
   }
   await withKeys(session, file, async ({ keys: place }) => {

@@ -84,8 +84,9 @@ async function copy(session: Session, run: EtcdImport): Promise<void> {
   const seconds = Number(((performance.now() - startMs) / 1000).toFixed(3));
   if (newest > revision) {
     output.note(
-      `etcd has reached revision ${newest} meanwhile, and these changes were not imported; if a ` +
-        'client has made them, stop it, delete the namespace, and import again',
+      `etcd has reached revision ${newest} during the import, and these changes were not ` +
+        'imported; if a client of etcd made them, stop that client, delete the kvs namespace, ' +
+        'and import again',
     );
   }
   const revisions = { revision: String(revision), etcd_revision: String(newest) };

@@ -97,7 +97,10 @@ async function importFile(session: Session, file: string, options: ImportOptions
       const load = new Load(client, session.namespace, prefix, progress);
       await load.run(rows, interrupted);
       if (load.records + load.failed === 0 && load.stopped === null && format !== 'export') {
-        throw badFile('the file has no rows', 'if its only line is a row, add --columns');
+        throw badFile(
+          'the file has no rows',
+          'if its only line is data and not a header, name the columns with --columns',
+        );
       }
       await printImport(session, load);
     });

@@ -21,7 +21,7 @@ async function listLeaders(session: Session): Promise<void> {
   const { output, surroundings, target } = session;
   const { role, leaders, store } = await surroundings.leaders(target);
   if (role !== 'active') {
-    output.note('no active view leader answers; this is what a standby knows');
+    output.note('no active view leader answers; this list comes from a standby view leader');
     session.exitCode = Exit.Unavailable;
   }
   // The servers of a machine know its name.

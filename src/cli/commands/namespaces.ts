@@ -110,7 +110,10 @@ async function create(session: Session, name: string, options: CreateOptions): P
   } = options;
   const ordered = kind === 'ordered';
   if (!ordered && (options.history ?? options.historySize) !== undefined) {
-    throw CommandError.usage('only ordered namespaces have a history', 'add --kind ordered');
+    throw CommandError.usage(
+      '--history or --history-size was given, but only ordered namespaces have a history',
+      'add --kind ordered',
+    );
   }
   await session.withClient(async (client) => {
     const { ttl: ttlMs = 0, replicas = 0, previous, maxSize: maxBytes = 0 } = options;
@@ -259,7 +262,7 @@ export async function withKeys(
   }
   await session.withKeys(async (opened) => {
     if (opened.space.mode !== Mode.Causal) {
-      const what = `namespace ${namespace} is not causal: it needs no session`;
+      const what = `namespace ${namespace} is not causal, so --session does not apply to it`;
       throw new CommandError('INVALID', what, 'leave out --session', Exit.Usage);
     }
     checkWritable(file);

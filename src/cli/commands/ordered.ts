@@ -267,7 +267,12 @@ async function runWithLock(
       await lock[Symbol.asyncDispose]();
     }
     const what = 'the lock was lost while the command ran, and the command has exited';
-    throw new CommandError('LOCK_LOST', what, 'check what the command has done', Exit.Unknown);
+    throw new CommandError(
+      'LOCK_LOST',
+      what,
+      'check what the command has done, because another process may have taken the lock meanwhile',
+      Exit.Unknown,
+    );
   });
 }
 

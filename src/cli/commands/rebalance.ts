@@ -214,7 +214,11 @@ async function compare(session: Session, servers: number | undefined): Promise<v
       movement(row.leave, output.wide),
     ]);
     const head = ['POLICY', 'SERVERS', 'REPLICAS', 'PRIMARIES', '+1 SERVER MOVES', '-1 MOVES'];
-    await output.result({}, `fullest over mean; replicas moved\n${output.table(head, cells)}`);
+    await output.result(
+      {},
+      'load of the fullest server divided by the mean; ' +
+        `replicas moved when a server joins or leaves\n${output.table(head, cells)}`,
+    );
   });
 }
 

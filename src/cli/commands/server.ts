@@ -85,7 +85,8 @@ async function okToStop(session: Session, names: readonly string[]): Promise<voi
       ? `${plural(buckets, 'bucket')} would have too few in-sync replicas for writes${hint}`
       : draining.length > 0
         ? `the drain of server ${draining.join(', ')} has not finished`
-        : `server ${repairing.join(', ')} may need it to repair damaged records; try again soon`;
+        : `server ${repairing.join(', ')} may need data from ${who} to repair ` +
+          'damaged records; try again soon';
   const causes = {
     ...(link && { cut_link: link }),
     ...(repairing.length > 0 && { repairing }),
@@ -116,7 +117,7 @@ async function judgeStop(session: Session, ids: readonly string[]): Promise<Stop
   const stopped = ids.map((id) => {
     const known = members.find(({ member }) => member?.id === id)?.member;
     if (known !== undefined) return known.ordinal;
-    const hint = '`kvs-client members` lists them';
+    const hint = '`kvs-client members` lists the servers';
     throw new CommandError('UNKNOWN_SERVER', `there is no server ${id}`, hint, Exit.Refused);
   });
   const view = await session.withClient((client) => viewFrom(client, epoch));
@@ -241,7 +242,7 @@ function lossLines(
   const { bucketsLost, older, mayHaveCausalWrites } = removed;
   if (bucketsLost === 0 && older.length === 0 && !mayHaveCausalWrites) return ['no data is lost'];
   const [goes, is] = dryRun ? ['would continue', 'would be'] : ['continue', 'are'];
-  const causal = `it may have causal writes that no other server has received; these ${is} lost`;
+  const causal = `the server may have causal writes that no other server has; these ${is} lost`;
   return [
     ...older.map(({ server, buckets, records }) => {
       const most = plural(records, 'record');
@@ -250,7 +251,10 @@ function lossLines(
     }),
     ...(bucketsLost === 0
       ? []
-      : [`${plural(bucketsLost, 'bucket')} ${is} lost entirely: no live copy is complete`]),
+      : [
+          `${plural(bucketsLost, 'bucket')} ${is} lost entirely: ` +
+            'no running server has a complete copy',
+        ]),
     ...(mayHaveCausalWrites ? [causal] : []),
   ];
 }

@@ -104,7 +104,7 @@ async function shardOf(session: Session, name: string): Promise<void> {
     const found = all.find((one) => one.members.some((member) => member.id === id));
     if (found === undefined) {
       const what = `${who} belongs to no shard`;
-      throw new CommandError('NOT_FOUND', what, '`kvs-client shards list`', Exit.NotFound);
+      throw new CommandError('NOT_FOUND', what, 'see `kvs-client shards list`', Exit.NotFound);
     }
     await session.output.result({ server, id, shard: found.shard }, String(found.shard));
   });
@@ -151,7 +151,7 @@ async function withShard(
     const found = all.find((one) => one.shard === shard);
     if (found === undefined) {
       const what = `there is no shard ${shard}; the number of shards is ${all.length}`;
-      throw new CommandError('NOT_FOUND', what, '`kvs-client shards list`', Exit.NotFound);
+      throw new CommandError('NOT_FOUND', what, 'see `kvs-client shards list`', Exit.NotFound);
     }
     await use(found);
   });

@@ -56,7 +56,7 @@ export function addTransactionCommand(program: Command, session: Session): void 
 async function readLines(session: Session): Promise<Lines> {
   const input = Buffer.from(await session.value('-'));
   if (input.length > LIMITS.valueBytes || !isUtf8(input)) {
-    const hint = 'use the library for such a transaction';
+    const hint = 'use the Node.js library for binary or larger transactions';
     throw CommandError.usage('standard input is not UTF-8 text of at most 1.5 MiB', hint);
   }
   const parts: string[][] = [[]];

@@ -86,7 +86,8 @@ export function upgradeFields(upgrade: UpgradeStatus | undefined): object | null
 export function upgradeLine({ state, protocol, newestProtocol, builds }: UpgradeStatus): string {
   const what = `kvs ${builds.join(' and ')}, protocol version ${protocol}`;
   if (state === 'current') return what;
-  if (state === 'mixed') return `${what}; the builds are mixed: finish the upgrade, or go back`;
+  if (state === 'mixed')
+    return `${what}; the processes run different kvs versions: finish the upgrade, or roll it back`;
   const next = `\`kvs-client upgrade finalize\` activates version ${newestProtocol}`;
   return `${what}; the upgrade is not finalized: ${next}`;
 }

@@ -143,7 +143,9 @@ async function change(
       }
     }
     const users = await client.admin.users.list().catch((error: unknown) => {
-      session.output.note(`done, but not shown: ${failureOf(error).message}`);
+      session.output.note(
+        `the permissions were changed, but reading them back failed: ${failureOf(error).message}`,
+      );
       return null;
     });
     if (users === null) return;
@@ -259,8 +261,9 @@ function permissionsOf(options: ScopeOptions): Permission[] {
 function parseScope(scope: string, allKeys: boolean): Permission {
   const [namespace = '', ...rest] = scope.split('/');
   const prefix = rest.join('/');
-  const forAll = 'for all keys of the namespace default write / and add --all-keys';
-  if (scope === '') throw CommandError.usage('a scope is empty', forAll);
+  const forAll = 'for all keys of the default namespace, write "/" and add --all-keys';
+  if (scope === '')
+    throw CommandError.usage('a scope (the value of --read or --write) is empty', forAll);
   if (rest.length === 0 || prefix !== '' || allKeys) return { namespace, prefix };
   const hint = namespace === '' ? forAll : `for all its keys write ${namespace} without the /`;
   throw CommandError.usage(`the scope ${scope} has an empty prefix`, hint);

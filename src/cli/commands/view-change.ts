@@ -50,7 +50,9 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
   );
   // A mistyped address would drain the server that it was meant to keep.
   if (absent.length > 0 && drains) {
-    const what = `${notes.join('; ')}, and other servers would be drained; nothing was changed`;
+    const what =
+      `${notes.join('; ')}, and the servers missing from --servers would be drained ` +
+      '(emptied); nothing was changed';
     const hint = 'compare the address with `kvs-client members`, or start that server first';
     throw new CommandError('UNKNOWN_SERVER', what, hint, Exit.Refused);
   }
@@ -104,6 +106,6 @@ async function untilDone(
 
 function resultLine(replicas: number, done: ViewChangeStatus | null): string {
   if (done === null)
-    return `${plural(replicas, 'replica')} to move; \`rebalance status\` shows how`;
+    return `${plural(replicas, 'replica')} to move; \`rebalance status\` shows the progress`;
   return movedLine(done);
 }

@@ -169,7 +169,10 @@ async function* withNewSnapshots(
     } catch (error) {
       if ((error as Partial<KvsError>).code !== 'COMPACTED' || knownBytes > KNOWN_BYTES)
         throw error;
-      output.note('changes were missed, because their history is gone; a new snapshot follows');
+      output.note(
+        'changes were missed, because kvs no longer keeps them; ' +
+          'a new snapshot of the watched keys follows',
+      );
     }
   }
 }
@@ -240,8 +243,8 @@ async function runFor(session: Session, command: string, event: WatchEvent): Pro
   );
   session.endsItself = false;
   if (code === 0 || interrupted.aborted) return;
-  const what = `the command failed with exit code ${code} for "${session.keyText(key)}"`;
+  const what = `the --exec command exited with code ${code} for the key "${session.keyText(key)}"`;
   const how = before === '' ? '--snapshot' : `--from ${before}`;
-  const hint = `to repeat this change, watch with ${how}`;
+  const hint = `to process this change again, watch with ${how}`;
   throw new CommandError('COMMAND_FAILED', what, hint, Exit.Refused);
 }

@@ -7,7 +7,7 @@ import { CommandError } from '../exit-code.js';
 export function etcdOptionsOf(options: OptionValues): EtcdOptions {
   const { etcdCacert: cacert, etcdCert: cert, etcdKey: key, etcdUser: user } = options;
   if (user?.includes(':')) {
-    const what = '--etcd-user has a password, which the process list would show';
+    const what = '--etcd-user contains a password, which other users could see in the process list';
     throw CommandError.usage(what, 'give --etcd-password-file, or set ETCDCTL_PASSWORD');
   }
   return { cacert, cert, key, user, passwordFile: options['etcdPasswordFile'] };

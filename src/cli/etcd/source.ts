@@ -37,7 +37,9 @@ const PAUSE_MS = 1000;
 
 const HINTS: Partial<Record<StoreProblem, string>> = {
   DENIED: 'use a user of etcd with the role root',
-  COMPACTED: "stop etcd's clients, and let etcd keep more history than the import takes",
+  COMPACTED:
+    "stop etcd's clients, and set etcd's auto-compaction to keep history for longer " +
+    'than the import takes',
 };
 const EXITS: Partial<Record<StoreProblem, number>> = {
   UNAVAILABLE: Exit.Unavailable,
@@ -187,8 +189,13 @@ export class EtcdSource {
   private note({ address }: EtcdMember, { clusterId, revision }: ResponseHeader): void {
     this.clusterId ||= clusterId;
     if (clusterId !== this.clusterId) {
-      const what = `${address} belongs to another etcd cluster`;
-      throw new CommandError('ETCD_FOREIGN', what, 'list members of one cluster', Exit.Refused);
+      const what = `${address} is in another etcd cluster than the first endpoint that answered`;
+      throw new CommandError(
+        'ETCD_FOREIGN',
+        what,
+        'list only endpoints of one etcd cluster',
+        Exit.Refused,
+      );
     }
     this.newest = Math.max(this.newest, revision);
   }

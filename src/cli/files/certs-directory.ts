@@ -53,7 +53,9 @@ export async function createCa(
   dir: string,
   { validMs = CA_VALID_MS, force = false }: CreateOptions = {},
 ): Promise<CertificateFile> {
-  const hint = 'add --force to replace the CA; its certificates stay valid until `cert retire-ca`';
+  const hint =
+    'add --force to replace the CA; certificates of the old CA stay valid until you ' +
+    'run `kvs-client cert retire-ca`';
   if (!force) await refuseExisting(dir, ['ca.key', 'ca.crt'], hint);
   const path = join(dir, 'ca.crt');
   const former = (await textIn(path)) ?? '';
@@ -136,7 +138,7 @@ export async function createCluster(
       'begin each MACHINE with a name of its own, other than ' +
       `${folders.slice(0, 4).join(', ')}`;
     throw CommandError.usage(
-      'each MACHINE gets a directory with its name, but a name is repeated or reserved',
+      'a MACHINE name is repeated or reserved, so that machine cannot get its own directory',
       hint,
     );
   }
@@ -184,7 +186,11 @@ async function createMissingCas(dir: string): Promise<CertificateFile[]> {
     const path = join(dir, ca);
     if ((await textIn(join(path, 'ca.crt'))) !== undefined) continue;
     const copies = folders.map((folder) => join(folder, `${ca}.crt`));
-    await refuseExisting(dir, copies, `put its CA into ${path}, or use an empty directory`);
+    await refuseExisting(
+      dir,
+      copies,
+      `put the CA that this file belongs to into ${path}, or use an empty directory`,
+    );
     missing.push(path);
   }
   return Promise.all(missing.map((path) => createCa(path)));
@@ -276,7 +282,9 @@ async function whereCaIs(dir: string, trusted: string | undefined): Promise<stri
   }
   const name = "name the directory of the cluster's CA with --ca";
   const create = commandText('kvs-client cert create-ca --certs-dir', dir);
-  return trusted === undefined ? `${name}; only if it has none yet: ${create}` : name;
+  return trusted === undefined
+    ? `${name}; only if the cluster has no CA yet, create one: ${create}`
+    : name;
 }
 
 /** Returns the names and addresses in the certificate of a node; none if there is none. */
@@ -311,7 +319,7 @@ function hostName(text: string): HostName {
     return { type: 'dns', value: text };
   }
   throw CommandError.usage(
-    'a HOST is neither a name nor an IP address',
+    'a HOST argument is neither a host name nor an IP address',
     'write it without a port and without brackets',
   );
 }

@@ -54,7 +54,7 @@ const SCAN_TEXT = /^(?:\S+ .* \d+\n){2}/;
 /** Formats that are mistaken for text tables: their beginning, name, and what to do. */
 const OTHERS: readonly (readonly [string | RegExp, string, string])[] = [
   ['PK\x03\x04', 'a ZIP archive or a workbook', 'save the sheet as CSV, or unpack the archive'],
-  ['\xd0\xcf\x11\xe0', 'an old workbook', 'save the sheet as CSV'],
+  ['\xd0\xcf\x11\xe0', 'an old Excel workbook', 'save the sheet as CSV'],
   ['\x1f\x8b', 'compressed with gzip', 'use `gunzip -c FILE | kvs-client import -`'],
   ['BZh', 'compressed with bzip2', 'unpack it first'],
   ['\xfd7zXZ', 'compressed with xz', 'unpack it first'],
@@ -64,7 +64,7 @@ const OTHERS: readonly (readonly [string | RegExp, string, string])[] = [
   ['SQLite format 3', 'a SQLite database', 'export the table as CSV'],
   [/^\s*<(?:!|\?|html)/i, 'an HTML or XML document', 'download the data itself, as CSV or NDJSON'],
   [/^\s*\{\s*"type"\s*:\s*"FeatureCollection"/, 'GeoJSON', 'use `jq -c ".features[]" FILE`'],
-  [/^\s*\[\s*(?:[[\]{"\d-]|$)/, 'one JSON array', 'write one object a line: `jq -c ".[]" FILE`'],
+  [/^\s*\[\s*(?:[[\]{"\d-]|$)/, 'one JSON array', 'write one object per line: `jq -c ".[]" FILE`'],
 ];
 
 /** Detects the kind of the file that begins with `head`. Throws a CommandError if unsupported. */
@@ -102,7 +102,10 @@ export function kindOf(head: Buffer, options: FileOptions): FileKind {
   const lines = text.trimStart().split('\n', SAMPLE_ROWS).map(objectOf);
   const [first = null] = lines;
   if (format === undefined && first === null) {
-    throw badFile('the first line is not a whole JSON object', 'write one a line: `jq -c . FILE`');
+    throw badFile(
+      'the first line is not a whole JSON object',
+      'write one object per line: `jq -c . FILE`',
+    );
   }
   const kind = format ?? (isExported(first ?? {}) ? 'export' : 'ndjson');
   const objects = lines.filter((object) => object !== null);
@@ -168,15 +171,15 @@ function tableOf(
     const { delimiter, first, width } = best;
     if (first === 0) return { delimiter, skip: 0 };
     throw badFile(
-      `the table begins in line ${first + 1}, with ${width} columns`,
-      'remove the lines before its header, or name the --delimiter',
+      `the table begins in line ${first + 1}, with ${width} columns, and not in the first line`,
+      'remove the lines before its header, or name the separator with --delimiter',
     );
   }
   const [header = ''] = text.split(/\r?\n/, 1);
   if (isCertain || /^"?[\p{L}\d_-]+"?$/u.test(header.trim())) return { delimiter: ',', skip: 0 };
   throw badFile(
     'the lines have no columns that are separated by commas, semicolons, tabs or bars',
-    'for another table name the --delimiter, and for one column add --format csv',
+    'name another separator with --delimiter, or add --format csv if the file has only one column',
   );
 }
 

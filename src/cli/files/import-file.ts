@@ -164,7 +164,10 @@ async function* tableRows(
       filled += linesIn(record, lineEnds);
       line = filled + info.empty_lines;
       if (hasStrayQuote(record, raw, delimiter)) {
-        yield { line, problem: 'a quote is not closed; the rows up to this line are not read' };
+        yield {
+          line,
+          problem: 'a quote is not closed; the rows from that quote up to this line are not read',
+        };
       } else if (!isHeader) yield columns.row(record.map(bytesOf), line);
       isHeader = false;
     }
@@ -233,7 +236,7 @@ class Columns {
     const isStated = (columns ?? header) !== undefined || hasKeyName;
     if (!isStated && isData(given, rows)) {
       throw badFile(
-        'the first line seems to have data instead of names',
+        'the first line seems to have data instead of column names',
         'name the columns with --columns NAME,NAME,…, or add --header if that line names them',
       );
     }
@@ -288,9 +291,10 @@ function guessedKey(names: readonly string[], cellsOf: (name: string) => string[
     repeatedIn(cellsOf(name).filter(Boolean)) === undefined;
   if (isUnique(first)) return first;
   const others = names.filter((name) => isUnique(name) && cellsOf(name).every(Boolean));
-  const advice = others.length > 0 ? `; the first rows differ in ${listOf(others)}` : '';
+  const advice =
+    others.length > 0 ? `; columns that are unique in the first rows: ${listOf(others)}` : '';
   throw badFile(
-    `the first column, "${first}", has the same value in several rows`,
+    `the first column, "${first}", has the same value in several rows, so it cannot be the key`,
     `name the column of the keys with --key${advice}`,
   );
 }
@@ -354,7 +358,7 @@ async function* ndjsonRows(source: AsyncIterable<Buffer>, path: string): AsyncGe
     // The original text, because parsing could change digits of numbers.
     if (key !== null) yield { line, key, value: text };
     else if (object === null) yield { line, problem: 'not a JSON object in UTF-8' };
-    else yield { line, problem: `"${path}" is neither a string nor a whole number` };
+    else yield { line, problem: `the key field "${path}" is neither a string nor a whole number` };
   }
 }
 
@@ -365,7 +369,8 @@ async function* exportedRows(source: AsyncIterable<Buffer>): AsyncGenerator<Row>
     last = line;
     const record = object && recordIn(object);
     if (record !== null) yield { line, ...record };
-    else if (!isEmptyExport(object ?? {})) yield { line, problem: 'not a line of an export' };
+    else if (!isEmptyExport(object ?? {}))
+      yield { line, problem: 'not a line of an export of kvs' };
     const problem = completeness.add(object);
     if (problem !== null) yield { line, problem };
   }

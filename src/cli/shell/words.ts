@@ -20,7 +20,7 @@ export function wordsOf(line: string): string[] {
     PART.lastIndex = at;
     const match = PART.exec(line);
     if (match === null) {
-      const hint = 'close it, or write a backslash before a quote that belongs to the word';
+      const hint = 'close the quote, or write a backslash before a quote that belongs to the word';
       throw CommandError.usage('the line has an unclosed quote or a trailing backslash', hint);
     }
     const [whole, single, double, literal, plain] = match;

@@ -229,7 +229,9 @@ test('a cluster under load is upgraded, goes back, is upgraded again and finaliz
 
   await roll(servers, NEXT);
   expect(await site.run('members', '-o', 'wide')).toMatch(new RegExp(`BUILD\n(.* ${NEXT}\n){3}`));
-  expect(await site.run('status')).toContain(`${OWN} and ${NEXT}, protocol version 1; the builds`);
+  expect(await site.run('status')).toContain(
+    `${OWN} and ${NEXT}, protocol version 1; the processes run different kvs versions`,
+  );
   expect(await cluster.client(['upgrade', 'finalize'])).toMatchObject({
     code: 1,
     stderr: expect.stringMatching(`UPGRADE_INCOMPLETE: .* view leader at \\S+ has kvs ${OWN}`),
@@ -310,7 +312,9 @@ test('builds that are too far apart refuse each other by name, and change nothin
   expect(site.runAs(NEXT, 'restore', oldBackup!, '--existing', 'replace')).toMatch(/^0 /);
   const former = new Installation(OWN);
   await former.cluster.start(1);
-  expect(former.runAs(NEXT, 'restore', newBackup!)).toMatch(refused(NEXT, 'the cluster 1'));
+  expect(former.runAs(NEXT, 'restore', newBackup!)).toMatch(
+    refused(NEXT, 'the cluster uses version 1'),
+  );
 
   for (const daemon of [server, leader]) await site.restart(daemon, FAR);
   await expect(client.get('key')).rejects.toMatchObject({

@@ -113,7 +113,7 @@ describe('a server with the only in-sync copies is gone permanently (D6)', () =>
     await untilDown(cluster, [first!]);
     for (const flag of ['--dry-run', '--accept-data-loss']) {
       const said = await carriedOut(cluster, 'server', 'remove', idOf(first), flag);
-      expect(said).toMatch('lost entirely: no live copy is complete');
+      expect(said).toMatch('lost entirely: no running server has a complete copy');
       expect(said).not.toMatch('may be older');
     }
     await client.set('new', 'value');
