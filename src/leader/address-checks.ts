@@ -27,7 +27,7 @@ interface Members {
 }
 
 interface Processes extends Members {
-  /** Returns the random id of the server's current process, if that sends heartbeats. */
+  /** Returns the random start id of the process that sends this server's heartbeats, if any. */
   heardStart(server: Ordinal): number | undefined;
 }
 
@@ -37,8 +37,8 @@ export class AddressChecks {
   private readonly running = new Map<string, ReturnType<typeof identify>>();
 
   /**
-   * `isStandalone`: the view is stored with its only server. A copy of that directory is then a
-   * separate cluster, not a duplicate of the server.
+   * `isStandalone` is true if the view leader and its only server share one data directory. A copy
+   * of that directory is a separate cluster, so the check for a duplicate server is skipped.
    */
   constructor(
     private readonly credentials: Credentials,
@@ -64,10 +64,12 @@ export class AddressChecks {
       if (message !== null) return { code: DUPLICATE, message };
     }
     let message = await this.problem(request, leader, deadline);
-    // Another process has sent this server's heartbeats, but did not answer at its address. It may
-    // have just crashed, or only be unreachable, so the new process must try again.
+    // An older process has recently sent this server's heartbeats, but did not answer above. It may
+    // have crashed, or may still run. So the new process is refused for now, and tries again.
     if (hearsOther())
-      message ??= `another process still sends the heartbeats of server ${known!.ordinal}`;
+      message ??=
+        `another process still sends the heartbeats of server ${known!.ordinal}, so this one ` +
+        'cannot register as that server yet';
     return message === null ? null : { code: ADDRESS_REFUSED, message };
   }
 
@@ -75,8 +77,9 @@ export class AddressChecks {
    * Returns why a server cannot be registered with its address, or null. Connects to the address,
    * and compares the random start id of the process there with the one in the request.
    *
-   * A server that registers again with its known address is not checked. Nor is a member refused
-   * because the view leader cannot connect to it: other servers may reach it, see `Reachability`.
+   * A server that registers again with its known address is not checked. A known server that is
+   * not live is accepted even if the connection fails, because other servers may still reach it
+   * (see `Reachability`).
    */
   async problem(
     { id, address, start }: Pick<Registrant, 'id' | 'address' | 'start'>,
@@ -120,7 +123,8 @@ export class AddressChecks {
   private async identified(address: string, timeoutMs: number): Promise<IdentifyResponse | string> {
     const known = this.running.get(address);
     if (known !== undefined) return known;
-    if (this.running.size >= MOST_CHECKS) return 'too many address checks are running';
+    if (this.running.size >= MOST_CHECKS)
+      return 'it is checking the addresses of too many other servers';
     const trying = identify(address, timeoutMs, this.credentials);
     this.running.set(address, trying);
     try {
@@ -138,7 +142,7 @@ function mixedWith(others: readonly Member[], address: string): string | null {
   if (other === undefined) return null;
   const what = `server ${other.ordinal} is registered at ${other.address}, this one at ${address}`;
   const wrong = isLocal ? 'this one' : `server ${other.ordinal}`;
-  const remedy = `start ${wrong} with an address that they reach (--advertise), as its log shows`;
+  const remedy = `start ${wrong} with an address that other machines reach (--advertise)`;
   return `${what}: other machines cannot reach a loopback address; ${remedy}`;
 }
 

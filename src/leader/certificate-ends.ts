@@ -17,7 +17,7 @@ export function certificateWarnings(
   const add = (what: string, endsMs: number, remedy: string): void => {
     if (endsMs - now > WARNING_MS) return;
     const day = new Date(endsMs).toISOString().slice(0, 10);
-    warnings.push(`${what} ${endsMs > now ? 'ends' : 'ended'} on ${day}: ${remedy}`);
+    warnings.push(`${what} ${endsMs > now ? 'expires' : 'expired'} on ${day}: ${remedy}`);
   };
   const renew = 'create it again with `kvs-client cert create-node --force --certs-dir DIR`';
   for (const { file, endsMs } of own) {

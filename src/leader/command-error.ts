@@ -6,9 +6,9 @@ import { preconditionError, refusalError, standbyError } from '../transport/grpc
 /** The answer to a command whose epoch may have been stored, or may still be. */
 export const UNKNOWN_OUTCOME = cannot(
   'OUTCOME_UNKNOWN',
-  'the view leader lost access to its store, or stopped being active, while it stored the ' +
-    'change, which may or may not take effect; look at the present state, and repeat the ' +
-    'command if it is missing',
+  'the change may or may not take effect, because the view leader lost access to its store ' +
+    'or stopped being active while saving it; check whether the change was made, and if not, ' +
+    'repeat the command',
 );
 
 /** The answer to a command that arrived while the view leader lost its role. */

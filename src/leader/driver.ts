@@ -32,7 +32,7 @@ import { RecentEpochs } from './recent-epochs.js';
 import { RefusedServers } from './refused-servers.js';
 
 const NEARLY_FULL = "the view leader's disk is nearly full";
-const DISK_IS_FULL = "the view leader's disk is full: the view cannot change";
+const DISK_IS_FULL = "the view leader's disk is full: the cluster's configuration cannot change";
 const STORE_FULL =
   "the cluster's metadata has nearly reached the size limit of the view store: remove users, " +
   'permissions or tokens';
@@ -53,7 +53,7 @@ export interface TenureHost {
  * active view leader.
  */
 export class LeaderDriver {
-  /** The newest heartbeat stream of each server. */
+  /** Maps the reply function of each server's newest heartbeat stream to that server. */
   private readonly streams = new Map<(reply: LeaderReply) => void, Ordinal>();
   private readonly streamOf = new Map<Ordinal, (reply: LeaderReply) => void>();
   private readonly watchers = new Set<(update: ViewUpdate) => void>();
@@ -77,8 +77,8 @@ export class LeaderDriver {
     readonly machine: ViewLeader,
     private readonly host: TenureHost,
     /**
-     * True if the disk has space to store operator commands, beyond the space that is reserved for
-     * failovers.
+     * Returns false if the disk is nearly full. Operator commands are then refused, to keep the
+     * remaining space for the views that failovers write.
      */
     private readonly hasSpace: () => boolean = () => true,
     private readonly guard: Pick<Guard, 'credentials' | 'validity'> = new OpenGuard(false),
@@ -87,8 +87,8 @@ export class LeaderDriver {
       this.machine.onTriedToConnect(server, address, why, performance.now(), failure);
       this.host.flushSoon();
       if (failure !== 'refused') return;
-      // Ticks when the wait for further crashes of servers is over. The 2 ms are added because a
-      // timer may fire early.
+      // The server has probably crashed. The state machine waits `TOGETHER_MS` in case others crash
+      // too, so tick right after that wait. The extra 2 ms cover a timer that fires early.
       setTimeout(() => host.tick(), TOGETHER_MS + 2).unref();
     });
     this.durable = machine.view;
@@ -101,16 +101,16 @@ export class LeaderDriver {
   }
 
   /**
-   * Why this view leader must not create a new cluster, such as servers that belong to an existing
-   * one; otherwise ''.
+   * The reason why this view leader must not create a new cluster, or '' if there is none. For
+   * example, servers of an existing cluster have contacted it, so it has probably lost its view.
    */
   get lostView(): string {
     return this.machine.founding.objection;
   }
 
   /**
-   * The users against which calls are authorised. A revocation applies before it is durable,
-   * because the revoked user could otherwise undo it in the meantime.
+   * The users and permissions for authorising calls, including changes that are not durable yet.
+   * Otherwise a revoked administrator could undo the revocation while it is being stored.
    */
   get newestUsers(): View['users'] {
     return this.machine.users.all;
@@ -136,7 +136,7 @@ export class LeaderDriver {
     return { ...answer, view: this.durable };
   }
 
-  /** Sets the source of the resource usages that `status` warns about. */
+  /** Sets the function that tells `status` how much of each limited resource is in use. */
   reportUsages(usages: () => readonly Usage[]): void {
     this.machine.outerUsages = usages;
   }
@@ -151,7 +151,7 @@ export class LeaderDriver {
     return this.machine.isLive(server);
   }
 
-  /** Returns the random id of the server's current process, if that sends heartbeats. */
+  /** Returns the random start id of the process that sends this server's heartbeats, if any. */
   heardStart(server: Ordinal): number | undefined {
     return this.machine.heardStart(server, performance.now());
   }
@@ -164,8 +164,8 @@ export class LeaderDriver {
   async remove(id: string, acceptLoss: boolean, dryRun: boolean): Promise<Removal> {
     const { operator } = this.machine;
     const remove = (): Removal => {
-      // Ticks first, to detect whether this process was just paused. Its knowledge of which servers
-      // are alive would then be out of date.
+      // Tick first, so the state machine notices if this process was just paused, and does not
+      // decide the removal on outdated knowledge of which servers are alive.
       this.host.tick();
       return operator.remove(id, acceptLoss, dryRun);
     };
@@ -188,7 +188,7 @@ export class LeaderDriver {
     return this.changed(() => this.machine.operator.drain(id, undo));
   }
 
-  /** Makes exactly the servers with these ids hold the data. */
+  /** Starts to move data so that the servers with these ids, and no others, hold it. */
   async change(ids: readonly string[]): Promise<Changing> {
     return this.changed(() => this.machine.operator.change(ids));
   }
@@ -211,9 +211,9 @@ export class LeaderDriver {
   }
 
   /**
-   * Changes users, their permissions and tokens. Unlike other commands, it does not read the view
-   * store first, because a revocation must apply at once. Commands that wait for such a read are
-   * executed before it, because their permissions are not checked again (S2).
+   * Changes users, their permissions and tokens. Other commands first wait for a read of the view
+   * store; this one does not, because a revocation must apply at once. The waiting commands are
+   * already authorised, so they are executed first: none may run after a revocation (S2).
    */
   async users(change: (users: UserCommands) => UserAnswer, grows = false): Promise<UserAnswer> {
     if (grows && this.host.isStoreFull) return unchanged('VIEW_STORE_FULL', STORE_FULL);
@@ -227,7 +227,9 @@ export class LeaderDriver {
   connect(server: Ordinal, reply: (reply: LeaderReply) => void): void {
     // Only the newest stream of a server counts. An earlier one may belong to a paused process
     // whose data directory was copied and started elsewhere (V7).
-    const message = 'another heartbeat stream was opened for this server';
+    const message =
+      'the view leader has closed this heartbeat stream, because another heartbeat stream was ' +
+      'opened for this server';
     const former = this.streamOf.get(server);
     if (former !== undefined) {
       this.streams.delete(former);
@@ -275,8 +277,8 @@ export class LeaderDriver {
     if (this.durable.rows.length === 0 && this.machine.view.rows.length > 0) {
       viewChange.phase = 'waiting';
     }
-    // A server shows as drained only once that is durable, because the operator may then destroy
-    // it.
+    // Shows a server as drained only once the view that says so is durable, because the operator
+    // may destroy a drained server.
     const members = status.members.map((one) => {
       const { emptied, ...member } = one.member;
       if (!emptied || this.durable.members.get(member.ordinal)?.emptied) return one;
@@ -307,10 +309,10 @@ export class LeaderDriver {
     const { epoch, reason, rows } = this.durable;
     const { rows: next } = this.machine.view;
     const late = rows.filter(({ replicas }, at) => replicas[0] !== next[at]?.replicas[0]).length;
-    const effect = late === 0 ? '' : `, and ${late} buckets wait for another primary`;
+    const effect = late === 0 ? '' : `, and the keys of ${late} buckets wait for another primary`;
     const warning = this.isDiskFull
       ? `${DISK_IS_FULL}${effect}; free up space`
-      : `the view cannot change${effect}: ${problem}`;
+      : `the cluster's configuration cannot change${effect}: ${problem}`;
     return { ...status, epoch, reason, warnings: [warning, ...warnings] };
   }
 
@@ -360,7 +362,11 @@ export class LeaderDriver {
     if (outcome !== undefined) return outcome;
     const refusal = this.refusal();
     if (refusal !== null) return refusal;
-    if (!isActive) return unchanged('VIEW_STORE_UNAVAILABLE', 'the view store is too slow');
+    if (!isActive)
+      return unchanged(
+        'VIEW_STORE_UNAVAILABLE',
+        "the view store, which holds the cluster's configuration, is too slow",
+      );
     return carryOut();
   }
 

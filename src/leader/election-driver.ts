@@ -292,7 +292,11 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
     const { storeProblem, election } = this;
     const { problem, isActive, record } = election;
     if (problem === '') storeProblem.resolve('the view store works again');
-    else storeProblem.report('error', `the view cannot change, waiting for its store: ${problem}`);
+    else
+      storeProblem.report(
+        'error',
+        `the cluster's configuration cannot change until its store works: ${problem}`,
+      );
     const other = record.active?.id === this.settings.self.id ? null : record.active;
     if (isActive !== this.wasActive) this.roleSinceMs = Date.now();
     if (isActive && !this.wasActive) this.note('this view leader is active');
@@ -336,19 +340,21 @@ function haltError(why: Halt, store: string, { view, movedTo }: StoreRecord): Kv
     case 'moved':
       return KvsError.ofProcess(
         'VIEW_MOVED',
-        `the view of ${cluster} has moved from ${store} to ${movedTo}`,
+        `the configuration of ${cluster} has moved from ${store} to ${movedTo}`,
         `start with --view-store ${movedTo}; if the move was interrupted, add --move-from ${store}`,
       );
     case 'foreign':
       return KvsError.ofProcess(
         'FOREIGN_CLUSTER',
         `${store} now holds another cluster, ${view?.clusterId}; nothing was changed`,
-        'give each cluster a store of its own; to rebuild the view in an empty one, use --recover',
+        "give each cluster its own --view-store; to rebuild this cluster's configuration in " +
+          'an empty store, use --recover',
       );
     case 'sound':
       return KvsError.ofProcess(
         'NOTHING_TO_RECOVER',
-        `${store} holds the view of ${cluster}; nothing was changed`,
+        `there is nothing to recover: ${store} holds the configuration of ${cluster}; nothing ` +
+          'was changed',
         'start without --recover; to recover another cluster, name an empty store or directory',
       );
   }

@@ -87,7 +87,7 @@ export function ignoredOptions(
     if (now === value) return [];
     const change =
       decision.command === FIXED
-        ? 'it was fixed when the cluster was founded'
+        ? 'this setting cannot change after the cluster was created'
         : `to change it: kvs-client ${decision.command}${value}`;
     return [`--${flag} ${value} is ignored: the cluster has ${now}; ${change}`];
   });

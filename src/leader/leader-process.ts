@@ -110,7 +110,11 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   const onDiskSpace = (level: DiskSpaceLevel, freeBytes: number): void => {
     diskSpace = level;
     const what = `the disk of ${options.viewStore} is nearly full (${sizeText(freeBytes)} free)`;
-    if (level === 'none') fullDisk.report('warn', `${what}: commands are refused; free up space`);
+    if (level === 'none')
+      fullDisk.report(
+        'warn',
+        `${what}: commands that change the cluster are refused; free up space`,
+      );
     else fullDisk.resolve('the disk has free space again');
   };
   const disk = shared ? null : new DiskWatch(options.viewStore, MIN_FREE_BYTES, onDiskSpace);
@@ -139,7 +143,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
         ? Array.from(gate.view.members.values()).filter(({ ordinal }) => isUp(gate.view, ordinal))
         : [];
     const example = server ? `, for example at ${server.address}` : '';
-    return `the servers have etcd's API and the other gRPC services${example}`;
+    return `for etcd's API and the other gRPC services, connect to a kvs-server${example}`;
   });
   const listener = new Listener(['kvs.v1.LeaderService'], {
     signpost,
@@ -198,7 +202,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       const { election, failure } = gate.elected!;
       if (election.isActive || (shared && election.record.view !== null)) started.resolve(null);
       else if (!shared && failure !== null) started.resolve(failure);
-      if (gate.obstacle === '') lostView.resolve('the view leader has the view of its cluster');
+      if (gate.obstacle === '')
+        lostView.resolve("the view leader now has the cluster's configuration");
       else if (election.isRecovering) lostView.report('warn', gate.obstacle);
       else if (election.isKnown) lostView.report('error', gate.obstacle);
       // A standby is healthy, so that a rolling update continues.

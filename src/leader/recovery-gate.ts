@@ -16,14 +16,17 @@ import type { LeaderDriver } from './driver.js';
 import type { ElectionDriver } from './election-driver.js';
 
 const NOT_FOUNDED =
-  'the view leader has no view of this cluster; if it has lost its disk, start it with --recover';
+  'the view leader has no view of this cluster (its servers and the placement of its data); if ' +
+  'the view leader has lost its disk, restart it with --recover';
 
 /** Stands before the active view leader, and answers in its place while its view is lost. */
 export class RecoveryGate {
   /** Null until the process listens, because the election needs its address. */
   elected: ElectionDriver | null = null;
   /** For people: what the recovery waits for. */
-  waitsFor = 'the view leader waits for the servers to send their views';
+  waitsFor =
+    "the view leader waits for the servers to send their copies of the cluster's " +
+    'configuration, in order to rebuild it';
 
   constructor(
     private readonly recovery: ViewRecovery | null,
@@ -46,12 +49,16 @@ export class RecoveryGate {
     const election = this.elected?.election;
     if (election?.isRecovering === true) return this.waitsFor;
     if (election?.isKnown !== true) {
-      return `the view leader waits for its store: ${election?.problem || 'no answer yet'}`;
+      return (
+        "the view leader waits for its store, which holds the cluster's configuration: " +
+        `${election?.problem || 'no answer yet'}`
+      );
     }
     if (election.record.loss === '') return '';
     return (
-      `the view store has reverted to an older state (${election.record.loss}), so the view ` +
-      'cannot change; the servers continue with theirs; start one view leader with --recover'
+      `the view store has reverted to an older state (${election.record.loss}), so the ` +
+      "cluster's configuration cannot change; the servers continue with their own copies; " +
+      'restart one view leader with --recover'
     );
   }
 
@@ -95,13 +102,15 @@ export class RecoveryGate {
     const brought = view === undefined ? null : viewFromWire(view);
     const problem = recovery.offer({ id, clusterId, view: brought });
     if (problem !== '')
-      this.warn(`${recovery.nameOf(id)} cannot help to recover the view: ${problem}`);
+      this.warn(
+        `${recovery.nameOf(id)} cannot help to rebuild the cluster's configuration: ${problem}`,
+      );
     const missing = recovery.missing();
     if (missing !== null && missing.length > 0) {
       const names = missing.map((one) => recovery.nameOf(one)).join(', ');
       this.waitsFor =
-        `the view leader recovers its view and waits for ${names}; ` +
-        'if one is gone for good, start it with --recover-without ID';
+        `the view leader is rebuilding the cluster's configuration and waits for ${names}; ` +
+        'if such a server is gone for good, restart the view leader with --recover-without ID';
     }
     const result = recovery.result(Date.now());
     if (result === null) return;

@@ -36,6 +36,8 @@ export function roleLines({ role, active, store }: LeaderList): string[] {
   return [
     'role: standby',
     ...(active === '' ? [] : [`the active view leader is at ${active}`]),
-    ...(store.problem === '' ? [] : [`it cannot take over without its store: ${store.problem}`]),
+    ...(store.problem === ''
+      ? []
+      : [`this standby cannot take over without its store (--view-store): ${store.problem}`]),
   ];
 }

@@ -349,7 +349,8 @@ async function register(
     done(
       unavailableError(
         'UNAVAILABLE',
-        'the view leader has lost access to its store, or is no longer active',
+        'the view leader has lost access to its store, or is no longer active, so the server ' +
+          'must register again',
       ),
     );
     return;

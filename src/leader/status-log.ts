@@ -43,8 +43,12 @@ export class StatusLog {
       return isOutage ? ['error', text, outageMs] : ['warn', text, WARNING_MS];
     });
     if (unavailable > 0) {
-      const why = 'no replica serves them; kvs-client status names the servers to start';
-      symptoms.push(['error', `${unavailable} buckets are unavailable: ${why}`, outageMs]);
+      const why = 'no replica serves them; `kvs-client status` names the servers to start';
+      symptoms.push([
+        'error',
+        `the keys of ${unavailable} buckets are unavailable: ${why}`,
+        outageMs,
+      ]);
     }
     if (underReplicated > 0) {
       symptoms.push(['info', `${underReplicated} buckets have fewer replicas in sync than wanted`]);

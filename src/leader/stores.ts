@@ -34,13 +34,16 @@ export async function openStore(given: StoreOptions, log: Logger): Promise<ViewS
   const options = { ...given, warn: (text: string) => log.warn(text) };
   const { viewStore, moveFrom } = options;
   if (options.insecureViewStore === true) {
-    log.warn(`--insecure-view-store: every process that can write to ${viewStore} can become root`);
+    log.warn(
+      `--insecure-view-store: every process that can write to ${viewStore} can become root, ` +
+        'the administrator of the cluster',
+    );
   }
   const store = await open(viewStore, options).catch(async (error: unknown) => {
     if (options.recover !== true || (error as { code?: string }).code !== 'DAMAGED') throw error;
     const aside = await mkdtemp(resolve(viewStore, ASIDE));
     await rename(resolve(viewStore, VIEW), resolve(aside, VIEW));
-    log.error(`the view is damaged, and was moved to ${aside}`);
+    log.error(`the cluster's stored configuration is damaged, and was moved to ${aside}`);
     return open(viewStore, options);
   });
   if (moveFrom === undefined) return store;
@@ -109,7 +112,7 @@ async function makeDirectory(path: string): Promise<void> {
   const found = foreign.slice(0, 3).join(', ');
   throw KvsError.ofProcess(
     'NOT_A_DATA_DIRECTORY',
-    `${path} contains other files (${found}) and no view; nothing was changed`,
+    `${path} contains other files (${found}) and no data of a view leader; nothing was changed`,
     'name the directory of the view leader, or an empty one, with --data-dir',
   );
 }

@@ -16,8 +16,9 @@ import type { WhenReady } from './when-ready.js';
 
 const VERSIONS_AHEAD = unchanged(
   'VERSIONS_AHEAD',
-  'the restore would raise the version numbers of all keys in the cluster ahead of the view ' +
-    "leader's clock; correct that clock or the one of this machine, or add --with-versions",
+  'the restore was refused, because key versions are based on time, and it would raise them ' +
+    "ahead of the view leader's clock; correct that clock or the one of this machine, or add " +
+    '--with-versions',
 );
 
 /** The operations of the view leader's service on users and backups, for administrators. */

@@ -30,7 +30,9 @@ export function parseAddress(text: string, defaultPort: number | null): [string,
   if (host === undefined || /^\d+$/.test(host) || port === null || port > 65_535) {
     const form = defaultPort === null ? 'HOST:PORT' : 'HOST[:PORT]';
     // The user and the query of a URL may be secrets.
-    const shown = /[@?#]/.test(text) ? 'a text with @, ? or #' : `"${text}"`;
+    const shown = /[@?#]/.test(text)
+      ? 'the given text (not shown, because it has @, ? or # and may hold a secret)'
+      : `"${text}"`;
     const hint = /^:|::/.test(text)
       ? 'write an IPv6 address in brackets, and 0.0.0.0 for all interfaces'
       : undefined;
@@ -141,7 +143,11 @@ export function parseUrl(text: string, source: string): ClusterUrl {
     const hint =
       'begin it with kvs:// or kvss://; pass a token and other settings as options, ' +
       'except for ?failFast=true';
-    throw KvsError.ofCode(Code.Invalid, `${source} is not like kvs://HOST:PORT/NAMESPACE`, hint);
+    throw KvsError.ofCode(
+      Code.Invalid,
+      `${source} is not a URL of the form kvs://HOST:PORT/NAMESPACE`,
+      hint,
+    );
   }
   const query = flag === undefined ? {} : { failFast: flag.toLowerCase() === 'true' };
   return { addresses, isSecure: secure !== '', namespace: name || undefined, ...query };

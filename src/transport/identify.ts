@@ -28,7 +28,7 @@ export function duplicateOf(
 ): string | null {
   if (typeof found === 'string' || found.id !== own.id || found.start === own.start) return null;
   return (
-    `this server already runs at ${address}, with another copy of this data directory; ` +
-    'both are kept; to add a server, give it a new directory and an address of its own'
+    `this server already runs at ${address}, from another copy of this data directory; ` +
+    'neither copy was changed; to add a server, give it a new directory and an address of its own'
   );
 }

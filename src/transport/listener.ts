@@ -402,7 +402,9 @@ export class Listener implements ServiceHost {
     if (isStream && (!isOfClient || this.known.has(socket))) {
       return new StreamCall(stream, method, fields, sender, quota);
     }
-    const excess = isStream ? `all ${CONNECTIONS} are in use` : (quota?.admit() ?? null);
+    const excess = isStream
+      ? 'this process has reached its limit of client connections'
+      : (quota?.admit() ?? null);
     if (excess !== null) {
       this.refusals.overloaded += 1;
       return refuse(stream, statusBlock(serviceError(Code.Overloaded, excess), true));

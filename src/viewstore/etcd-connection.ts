@@ -119,7 +119,7 @@ function credentialsOf(store: string, options: EtcdOptions, env: NodeJS.ProcessE
     throw storeError(store, 'SETTINGS', what, hint);
   };
   if ((cert === undefined) !== (key === undefined)) {
-    refuse('--etcd-cert and --etcd-key require each other', 'give both, or neither');
+    refuse('only one of --etcd-cert and --etcd-key is given', 'give both, or neither');
   }
   if (user === undefined && passwordFile !== undefined) {
     refuse('--etcd-password-file is given without a user', 'give --etcd-user');

@@ -19,7 +19,12 @@ const LOGIN_HINT = 'check --etcd-user and its password';
 
 /** etcd uses one gRPC status for several causes, and its API defines a text for each. */
 const REFUSALS: readonly (readonly [RegExp, StoreProblem, string])[] = [
-  [/permission denied/, 'DENIED', 'grant the user readwrite on the key /kvs/NAME in etcd'],
+  [
+    /permission denied/,
+    'DENIED',
+    'in etcd, grant the user readwrite permission on the key /kvs/NAME (NAME is the end of the ' +
+      'URL)',
+  ],
   [/authentication failed|user name is empty/, 'LOGIN', LOGIN_HINT],
   [/has been compacted/, 'COMPACTED', 'read a later revision'],
   [/space exceeded/, 'FULL', 'compact and defragment etcd, then run etcdctl alarm disarm'],

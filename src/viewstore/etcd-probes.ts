@@ -26,12 +26,13 @@ const REFUSING_MS = 600_000;
 /** The reset after a refused handshake can overtake its alert. */
 const RESET = /ECONNRESET|EPIPE|socket hang up|connection was closed/;
 export const ETCD_HINT =
-  'start every member with https URLs, --client-cert-auth, --peer-client-cert-auth and the ' +
-  'etcd files of `kvs-client cert create-cluster`';
+  'start every etcd member with https URLs, --client-cert-auth, --peer-client-cert-auth and the ' +
+  'certificates for etcd that `kvs-client cert create-cluster` creates';
 
 const UNLISTED =
-  'denies its member list to this user, so only the given addresses were tested for ' +
-  'unauthenticated access; check that the peer port of every member has --peer-client-cert-auth';
+  'denies its member list to this user, so kvs could test only the given addresses for ' +
+  'unauthenticated access, which would let anyone take over the cluster; check that every etcd ' +
+  'member runs with --peer-client-cert-auth';
 
 /** `refused`: in the handshake. `denied`: by etcd's permissions. */
 type Outcome = 'served' | 'refused' | 'denied' | 'unknown';
@@ -82,7 +83,8 @@ export class EtcdProbes {
       this.probed.delete(member);
       throw unavailable(
         this.store,
-        `could not test whether ${member.address} refuses unauthenticated callers`,
+        `could not test whether ${member.address} refuses unauthenticated callers, who could ` +
+          'otherwise take over the cluster, so its answer is not used',
       );
     }
     await (this.first ??= this.survey(member).catch((error: unknown) => {

@@ -43,7 +43,8 @@ export class EtcdViewStore implements ViewStore {
     if (!options.mustAuthenticate) return new EtcdViewStore(url, key, etcd, null);
     if (!(await etcd.hasTls())) {
       const what =
-        'without etcd-ca.crt in --certs-dir, or --etcd-cacert, etcd is reached without TLS';
+        'etcd is reached without TLS (--certs-dir has no etcd-ca.crt, and --etcd-cacert is not ' +
+        'given)';
       throw insecure(url, what, ETCD_HINT);
     }
     const probes = new EtcdProbes(url, key, etcd, options.certsDir!, options.warn);
@@ -111,6 +112,11 @@ export class EtcdViewStore implements ViewStore {
     if (this.clusterId === null || isCommon) this.clusterId = clusterId;
     if (clusterId === this.clusterId) return;
     const what = `${member.address} belongs to another etcd cluster than the one in use`;
-    throw storeError(this.name, 'FOREIGN', what, 'list only members of one cluster');
+    throw storeError(
+      this.name,
+      'FOREIGN',
+      what,
+      'list only members of one etcd cluster in the URL',
+    );
   }
 }

@@ -90,7 +90,9 @@ export async function findAccess(
   }
   const { KUBERNETES_SERVICE_HOST: host, KUBERNETES_SERVICE_PORT: port = '443' } = env;
   if (!host) {
-    const what = `there is no ${usual}, and this process is not in a pod`;
+    const what =
+      `found no credentials for Kubernetes: there is no ${usual}, and this process is not in a ` +
+      'pod';
     throw storeError(store, 'SETTINGS', what, 'give --kubeconfig, or set KUBECONFIG');
   }
   const server = `https://${formatAddress(host, Number(port))}`;
@@ -202,7 +204,9 @@ async function runPlugin(
     throw new Error('the credential plugin returned no token and no client key');
   } catch (error) {
     const { code } = error as { code?: string | number | null };
-    const what = `the plugin ${command} returned no credentials${code ? ` (code ${code})` : ''}`;
+    const what =
+      `the kubeconfig's credential plugin ${command} returned no ` +
+      `credentials${code ? ` (code ${code})` : ''}`;
     throw storeError(store, 'LOGIN', what, 'run kubectl as the same user to see its messages');
   }
 }

@@ -96,8 +96,15 @@ export class KubernetesViewStore implements ViewStore {
     signal: AbortSignal,
   ): Promise<string | null> {
     if (bytes.length > MOST_SECRET_BYTES) {
-      const what = `the view has ${bytes.length} bytes, and a Secret holds at most 1 MiB`;
-      throw storeError(this.name, 'TOO_LARGE', what, 'keep this view in etcd or in a directory');
+      const what =
+        `the cluster's configuration has ${bytes.length} bytes, and a Kubernetes Secret holds ` +
+        'at most 1 MiB';
+      throw storeError(
+        this.name,
+        'TOO_LARGE',
+        what,
+        'move it to etcd or to a directory, with --view-store and --move-from',
+      );
     }
     const [secret, agent] = await this.get(signal);
     if (versionOf(secret) !== expected) return null;
@@ -142,7 +149,7 @@ export class KubernetesViewStore implements ViewStore {
     }
     if (body.type === TYPE) return body;
     const what = `the Secret has the type ${body.type}, not ${TYPE}; it was not changed`;
-    throw storeError(this.name, 'FOREIGN', what, 'choose another name');
+    throw storeError(this.name, 'FOREIGN', what, 'name another Secret in --view-store');
   }
 
   private refusal({ status, body }: Answer): KvsError {
@@ -150,7 +157,11 @@ export class KubernetesViewStore implements ViewStore {
     const error = (problem: StoreProblem, hint: string): KvsError =>
       storeError(this.name, problem, what, hint);
     if (status === 401) return error('LOGIN', 'renew the token or the client certificate');
-    if (status === 403) return error('DENIED', 'let this account get and update the Secret');
+    if (status === 403)
+      return error(
+        'DENIED',
+        'grant this Kubernetes account the permissions get and update on the Secret',
+      );
     if (status === 408 || status === 429 || status >= 500) return unavailable(this.name, what);
     return error('SETTINGS', 'check the address of the API server, the namespace and the name');
   }
@@ -202,7 +213,7 @@ export class KubernetesViewStore implements ViewStore {
     if (!url.startsWith('https:') || options.rejectUnauthorized !== true) {
       const hint =
         'use an https address with a certificate-authority, without insecure-skip-tls-verify';
-      throw insecure(this.name, 'the identity of the API server is not verified', hint);
+      throw insecure(this.name, 'the identity of the Kubernetes API server is not verified', hint);
     }
     if (options.method !== 'GET' || performance.now() - this.probedMs < PROBE_MS) return;
     const anonymous = { ...options, cert: undefined, key: undefined, headers: {} };

@@ -19,8 +19,8 @@ const HEAD_BYTES = CHECKSUM_BYTES + 8;
 /** Name of the mark's file in the store's directory. The store ignores unknown files. */
 const MARK = 'EPOCH';
 const RECOVER =
-  'start the view leader with --recover: it sets these files aside, and takes the view from ' +
-  'the servers';
+  'start the view leader with --recover: it sets these files aside, and rebuilds the ' +
+  'configuration from the servers';
 
 export class ViewStoreError extends Error {
   readonly exitCode = 1;
@@ -134,11 +134,13 @@ export class LocalViewStore implements ViewStore {
       await access(join(database.location, MARK));
     } catch (error) {
       if (!isOutOfSpace(error)) {
-        const message = `cannot write the view in ${this.name}: ${String(error)}`;
+        const message =
+          `cannot write the cluster's configuration in ${this.name}: ` + String(error);
         const hint =
           systemCode(error) === 'ENOENT'
-            ? 'its files were removed while it was open; stop a store before you remove them'
-            : 'what was acknowledged is kept; check the disk, then start the view leader again';
+            ? "the directory's files were removed while in use; close the store or stop the " +
+              'view leader before you remove them'
+            : 'all confirmed changes are kept; check the disk, then start the view leader again';
         throw new ViewStoreError('FAILED', message, hint, error);
       }
       this.wasFull = true;
@@ -152,7 +154,7 @@ export class LocalViewStore implements ViewStore {
   private damaged(what: string): ViewStoreError {
     return new ViewStoreError(
       'DAMAGED',
-      `the view in ${this.name} is damaged: ${what}; nothing was changed`,
+      `the cluster's configuration in ${this.name} is damaged: ${what}; nothing was changed`,
       RECOVER,
     );
   }
@@ -186,7 +188,7 @@ function openError(path: string, error: unknown): ViewStoreError {
   const { cause } = error as { cause?: { code?: string; message?: string } };
   const code = cause?.code ?? '';
   if (code === 'LEVEL_LOCKED') {
-    const hint = 'stop it, or name another --data-dir';
+    const hint = 'stop that process, or name another --data-dir';
     return new ViewStoreError('IN_USE', `${path} is in use by another process`, hint, error);
   }
   const why = cause?.message ?? String(error);
@@ -201,7 +203,7 @@ function openError(path: string, error: unknown): ViewStoreError {
     return new ViewStoreError('NO_ACCESS', `cannot open ${path}: ${why}`, hint, error);
   }
   if (!isMissing && !/^Corruption|Input\/output error|EIO/.test(why)) {
-    const hint = 'the view may be intact: remove this cause, then start the view leader again';
+    const hint = 'the files may be intact: fix this error, then start the view leader again';
     return new ViewStoreError('NO_ACCESS', `cannot open ${path}: ${why}`, hint, error);
   }
   return new ViewStoreError('DAMAGED', `cannot open ${path}: ${why}`, RECOVER, error);

@@ -30,14 +30,15 @@ export async function moveView(
       continue;
     }
     if (isShared && bytes.length > FULL_RECORD_BYTES) {
-      const why =
-        `the view has ${bytes.length} bytes, and ${to.name} accepts at most ` +
-        `${FULL_RECORD_BYTES}`;
+      const why = `it has ${bytes.length} bytes; ${to.name} accepts at most ${FULL_RECORD_BYTES}`;
       throw refusal(why, 'remove users or permissions');
     }
     await from.write(former.version, bytes, AbortSignal.timeout(CALL_MS));
   }
-  throw refusal(`the view in ${from.name} keeps changing`, 'stop its view leaders, and try again');
+  throw refusal(
+    `it keeps changing in ${from.name}`,
+    'stop the view leaders that use that store, and try again',
+  );
 }
 
 async function placeOf(store: ViewStore) {
@@ -46,5 +47,9 @@ async function placeOf(store: ViewStore) {
 }
 
 function refusal(why: string, hint: string): KvsError {
-  return KvsError.ofProcess('MOVE_REFUSED', `the view was not moved: ${why}`, hint);
+  return KvsError.ofProcess(
+    'MOVE_REFUSED',
+    `the cluster's configuration was not moved: ${why}`,
+    hint,
+  );
 }

@@ -7,9 +7,9 @@ export interface StoredValue {
 
 /**
  * Holds one value that changes by compare-and-set: the view, and which view leader is active. Calls
- * may overlap, and are cancelled when `signal` aborts. They reject with a `KvsError` that names the
- * store and the cause. A rejected `write` has an unknown outcome, and may still take effect later.
- * After any other error, the process exits.
+ * may overlap, and are cancelled when `signal` aborts. A failed call rejects with a `KvsError` that
+ * names the store and the cause; an error of any other class makes the process exit. A rejected
+ * `write` has an unknown outcome, and may still take effect later.
  */
 export interface ViewStore {
   /** The directory or URL without credentials, for messages. */

@@ -41,11 +41,14 @@ export function decodeRecord(value: StoredValue | null, name: string): Found {
     return { version: value.version, record: recordOf(asBuffer(value.bytes), name) };
   } catch (error) {
     if (error instanceof UnknownFormat || error instanceof IncompatibleBuild) throw error;
-    const why = error instanceof SyntaxError ? 'it is not a view of kvs' : (error as Error).message;
+    const why =
+      error instanceof SyntaxError
+        ? 'it is not the configuration of a kvs cluster'
+        : (error as Error).message;
     throw KvsError.ofProcess(
       'DAMAGED',
       `the value in ${name} cannot be read: ${why}; nothing was changed`,
-      'check --view-store; if the value is damaged, name an empty one and start with --recover',
+      'check --view-store; if the value is damaged, name an empty store and start with --recover',
       error,
     );
   }
@@ -54,7 +57,7 @@ export function decodeRecord(value: StoredValue | null, name: string): Found {
 function recordOf(bytes: Buffer, name: string): StoreRecord {
   const end = bytes.indexOf(NEWLINE) + 1;
   const { format, build, protocol, ...head } = JSON.parse(bytes.toString('utf8', 0, end));
-  if (typeof format !== 'number') throw new Error('it is not a view of kvs');
+  if (typeof format !== 'number') throw new Error('it is not the configuration of a kvs cluster');
   // A view leader that lacks the version would drop fields of the view when it writes the next one.
   if (typeof protocol === 'number') checkProtocol(name, String(build), protocol);
   checkFormat('view store', name, format);

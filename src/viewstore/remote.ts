@@ -47,8 +47,15 @@ export function unavailable(store: string, what: string): KvsError {
 
 /** Refuses a store in which a stranger could write itself a token of `root` (S3). */
 export function insecure(store: string, what: string, hint: string): KvsError {
-  const why = `${what}, so an unauthorized caller could make itself root; the store is not used`;
-  return storeError(store, 'INSECURE', why, `${hint}, or accept that with --insecure-view-store`);
+  const why =
+    `${what}, so an unauthorized caller could make itself root (the cluster's administrator); ` +
+    'the store is not used';
+  return storeError(
+    store,
+    'INSECURE',
+    why,
+    `${hint}, or accept that risk with --insecure-view-store`,
+  );
 }
 
 /** Codes of Node.js and OpenSSL for a handshake that one side has refused. */

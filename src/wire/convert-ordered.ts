@@ -51,7 +51,8 @@ function known<T extends number>(names: Readonly<Record<string, T>>, number: num
   const found = Object.values(names).find((one) => one === number);
   if (found === undefined)
     throw new WireError(
-      `a sort field, a compared field or a relation has the unknown number ${number}`,
+      `the request has the unknown number ${number} as a sort field, a compared field or a ` +
+        'comparison operator',
     );
   return found;
 }
@@ -174,7 +175,9 @@ function stepFromWire(
   if (type === 'nested') {
     const own = unused[part];
     if (own === undefined)
-      throw new WireError(`nested transaction ${part} is missing, or used twice`);
+      throw new WireError(
+        `the request refers to nested transaction ${part}, which is missing, or used twice`,
+      );
     unused[part] = undefined;
     return { type: 'transact', ...branchesFromWire(own, unused) };
   }

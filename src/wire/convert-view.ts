@@ -56,7 +56,10 @@ function tableFromWire(rows: readonly wire.LogRow[]): Pick<View, 'rows' | 'logs'
   const table = tableOf(rows.map(rowFromWire));
   const buckets = rows.reduce((sum, row) => sum + row.buckets.length, 0);
   if (table === null || table.rows.length !== buckets || table.logs.size !== rows.length) {
-    throw new WireError('the cluster view is invalid: its logs do not have each bucket once');
+    throw new WireError(
+      'the cluster view is invalid: a bucket of keys is assigned to no replicated log, or to ' +
+        'several',
+    );
   }
   return table;
 }

@@ -166,7 +166,10 @@ export function readRequest(
     if (tag === Tag.operations) {
       const end = input.lengthEnd();
       if (bounds.length === 2 * MOST.operations) {
-        throw new WireError(`one message must have at most ${MOST.operations} operations`);
+        throw new WireError(
+          `received a message with too many operations; it may have at most ${MOST.operations} ` +
+            'operations',
+        );
       }
       bounds.push(input.at, end);
       input.at = end;
@@ -193,7 +196,10 @@ export function readRequest(
 function clientOf(input: ProtobufReader): ClientId {
   const client = input.client();
   if (client === '' || client.length === CLIENT_ID_BYTES) return client;
-  throw new WireError(`a client id must have ${CLIENT_ID_BYTES} bytes, not ${client.length}`);
+  throw new WireError(
+    `the client id in the request has ${client.length} bytes, but must have ${CLIENT_ID_BYTES} ` +
+      'bytes',
+  );
 }
 
 function fail(why: OutOfRange): never {

@@ -134,7 +134,9 @@ export function readPeerRequest(bytes: Buffer): {
     if (tag === Tag.messages) {
       input.end = input.lengthEnd();
       if (messages.length === MOST.messages) {
-        throw new WireError(`a batch between servers must have at most ${MOST.messages} messages`);
+        throw new WireError(
+          `another server sent too large a batch; it may have at most ${MOST.messages} messages`,
+        );
       }
       messages.push(readMessage(input));
       input.end = bytes.length;

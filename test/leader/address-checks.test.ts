@@ -61,7 +61,7 @@ test('a server is not looked for again at the address that it has alone', async 
 test('loopback addresses do not mix with others', async () => {
   const far = viewWith({ id: 'far', address: '192.0.2.1:7411' });
   const here = await problem({ id: 'new', address, start: START }, far);
-  expect(here).toMatch(/start this one with an address that they reach \(--advertise\)/);
+  expect(here).toMatch(/start this one with an address that other machines reach \(--advertise\)/);
   const near = viewWith({ id: 'near', address: '127.0.0.1:7411' });
   const self = { id: 'new', address: '[2001:db8::1]:7411', start: START };
   expect(await problem(self, near)).toMatch(/start server \d+ with an address/);

@@ -16,8 +16,8 @@ test('certificates that end within 30 days, or have ended, are named with what t
   ]);
   const remedy = 'create it again with `kvs-client cert create-node --force --certs-dir DIR`';
   expect(certificateWarnings(own, servers, now)).toEqual([
-    `the view leader's certificate ends on 2030-01-20: ${remedy}`,
-    `the certificate of server 1 ended on 2030-01-09: ${remedy}`,
+    `the view leader's certificate expires on 2030-01-20: ${remedy}`,
+    `the certificate of server 1 expired on 2030-01-09: ${remedy}`,
   ]);
   expect(certificateWarnings(own, new Map(), now + 20 * DAY_MS)[0]).toMatch(/^the CA .*2030-02-19/);
 });

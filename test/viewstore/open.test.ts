@@ -28,7 +28,7 @@ test.each([
 });
 
 test.each([
-  [{ cert: 'a.crt' }, 'require each other'],
+  [{ cert: 'a.crt' }, 'only one of --etcd-cert and --etcd-key'],
   [{ cacert: '/absent/ca.crt' }, 'cannot read /absent/ca.crt'],
   [{ user: 'kvs' }, 'no password'],
   [{ user: `kvs:${SECRET}` }, 'no password'],

@@ -110,7 +110,8 @@ export class CallError extends Error {
     const isUnknown = this.status === STATUS.UNAUTHENTICATED;
     if (!isUnknown && this.status !== STATUS.PERMISSION_DENIED) return null;
     const hint = isUnknown
-      ? 'name a valid certificate (tls; --certs-dir, --user) or token (token; --token-file)'
+      ? 'give a valid certificate (option tls, or --certs-dir and --user) or token (option ' +
+        'token, or --token-file)'
       : 'an administrator may change permissions with `kvs-client user grant`';
     return new KvsError(this.errorCode, this.details, hint, NOT_ALLOWED, false, 'not-done', this);
   }
@@ -137,12 +138,18 @@ export function isRefusedConnection(details: string): boolean {
 const TLS_REASONS: readonly (readonly [RegExp, string])[] = [
   [
     /wrong version number|packet length too long|WRONG_VERSION_NUMBER/,
-    'the server has no TLS, but this process does (see kvss:// and --certs-dir)',
+    'the server has no TLS, but this process connects with TLS (because of kvss://, the option ' +
+      'tls or --certs-dir)',
   ],
-  [/certificate has expired/, "the server's certificate has expired; create it again with --force"],
+  [
+    /certificate has expired/,
+    "the server's certificate has expired; create it again with `kvs-client cert create-node " +
+      '--force`',
+  ],
   [
     /altnames/,
-    "the server's certificate is for other names; create it again with the name in this address",
+    "the server's certificate is for other names than the host in this address; create it " +
+      'again for that host with `kvs-client cert create-node --force`',
   ],
   [
     /self.signed|unable to (?:get|verify)|certificate signature failure/,

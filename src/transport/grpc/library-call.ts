@@ -168,7 +168,10 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
   }
 
   onRefused(): void {
-    this.finish(new CallError(STATUS.UNAVAILABLE, 'the server takes no more requests'), false);
+    this.finish(
+      new CallError(STATUS.UNAVAILABLE, 'the server takes no more requests on this connection'),
+      false,
+    );
   }
 
   onGone(why: string): void {
@@ -187,7 +190,7 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
     try {
       message = this.method.responseDeserialize(bytes);
     } catch (error) {
-      this.fail(STATUS.INTERNAL, `the answer is not valid: ${String(error)}`);
+      this.fail(STATUS.INTERNAL, `the server's answer is not valid: ${String(error)}`);
       return;
     }
     clock.setImmediate(() => {

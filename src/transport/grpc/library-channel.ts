@@ -67,7 +67,7 @@ export class LibraryChannel extends Channel {
         this.sendWaiting();
       },
       onGoAway: () => {
-        this.refuseCalls('the server takes no more requests');
+        this.refuseCalls('the server takes no more requests on this connection');
         this.closeIfUnused();
       },
       onClosed: (why) => {

@@ -71,6 +71,9 @@ export async function sendParts(
     if (typeof code === 'number' && code !== status.OK && details !== undefined) {
       return error as Partial<ServiceError>;
     }
-    return { code: status.INTERNAL, details: `a gRPC message cannot be written: ${String(error)}` };
+    return {
+      code: status.INTERNAL,
+      details: `the server could not encode or send its answer: ${String(error)}`,
+    };
   }
 }

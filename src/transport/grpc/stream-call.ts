@@ -448,7 +448,10 @@ export class StreamCall extends EventEmitter implements StreamOwner {
         return;
       }
       const why = error instanceof Error ? error.message : String(error);
-      this.fail({ code: status.INTERNAL, details: `a message cannot be read: ${why}` });
+      this.fail({
+        code: status.INTERNAL,
+        details: `the server cannot decode a gRPC message of the request: ${why}`,
+      });
       return;
     }
     if (definition.requestStream) this.emit('data', message);

@@ -254,7 +254,7 @@ export class UnaryCall implements StreamOwner {
     try {
       message = method.definition.responseSerialize(value);
     } catch (error) {
-      this.fail('the answer cannot be written', error);
+      this.fail('the server could not encode its answer', error);
       return;
     }
     this.giveBack();

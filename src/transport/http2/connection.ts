@@ -437,7 +437,7 @@ export abstract class Http2Connection implements FrameSink {
     } else if (type === FrameType.Priority && payload.length !== 5) {
       const error = new ConnectionError(
         Reason.FrameSize,
-        `an HTTP/2 PRIORITY frame has ${payload.length} bytes instead of 5`,
+        `received an invalid HTTP/2 frame (PRIORITY of ${payload.length} bytes instead of 5)`,
       );
       if (stream === undefined) throw error;
       this.resetStream(stream, error.reason);
@@ -473,7 +473,7 @@ export abstract class Http2Connection implements FrameSink {
       if (stream.sendWindow > LARGEST_WINDOW_BYTES) {
         throw new ConnectionError(
           Reason.FlowControl,
-          "the peer's HTTP/2 settings make a flow-control window too large",
+          'received invalid HTTP/2 settings (they make a flow-control window too large)',
         );
       }
     }
@@ -487,12 +487,13 @@ export abstract class Http2Connection implements FrameSink {
       if (more === 0)
         throw new ConnectionError(
           Reason.Protocol,
-          'an HTTP/2 WINDOW_UPDATE frame has an increment of 0',
+          'received an invalid HTTP/2 frame (WINDOW_UPDATE with an increment of 0)',
         );
       if (this.sendWindow > LARGEST_WINDOW_BYTES) {
         throw new ConnectionError(
           Reason.FlowControl,
-          'the HTTP/2 flow-control window of the connection is too large',
+          'received an invalid HTTP/2 frame (WINDOW_UPDATE makes the flow-control window too ' +
+            'large)',
         );
       }
       this.hasWindow = true;

@@ -112,16 +112,15 @@ export class FrameReader {
     this.stream = stream;
     this.left = size;
     if (this.isFirst && (type !== FrameType.Settings || (flags & Flag.Ack) !== 0)) {
-      fail(Reason.Protocol, 'the first HTTP/2 frame is not SETTINGS');
+      fail(Reason.Protocol, 'the first frame is not SETTINGS');
     }
     this.isFirst = false;
     // Other frames are gathered in memory, and none of them needs to be larger.
     const most = type === FrameType.Data ? this.maxFrameBytes : DEFAULT_FRAME_BYTES;
-    if (size > most)
-      fail(Reason.FrameSize, `an HTTP/2 frame has ${size} bytes; the limit is ${most}`);
+    if (size > most) fail(Reason.FrameSize, `it has ${size} bytes; the limit is ${most}`);
     const continues = type === FrameType.Continuation;
     if (continues ? stream !== this.openBlock || stream === 0 : this.openBlock !== 0) {
-      fail(Reason.Protocol, 'an HTTP/2 CONTINUATION frame is missing or unexpected');
+      fail(Reason.Protocol, 'CONTINUATION is missing or unexpected');
     }
     checkHead(type, flags, stream, size);
     if (type === FrameType.Data) {
@@ -139,7 +138,7 @@ export class FrameReader {
       this.isPadLengthNext = false;
       this.skipped = chunk[start]!;
       this.left -= 1 + this.skipped;
-      if (this.left < 0) fail(Reason.Protocol, 'an HTTP/2 frame has more padding than payload');
+      if (this.left < 0) fail(Reason.Protocol, 'it has more padding than payload');
       if (this.left === 0) this.sink.data(EMPTY, 0, 0, this.isLast);
       return start + 1;
     }
@@ -181,10 +180,7 @@ export class FrameReader {
       const fragment = unpadded(payload, flags);
       const hasPriority = (flags & Flag.Priority) !== 0;
       if (hasPriority && fragment.length < PRIORITY_BYTES) {
-        fail(
-          Reason.FrameSize,
-          'an HTTP/2 HEADERS frame has the PRIORITY flag, but no priority fields',
-        );
+        fail(Reason.FrameSize, 'HEADERS with the PRIORITY flag, but no priority fields');
       }
       this.isLastBlock = this.isLast;
       this.addPart(hasPriority ? fragment.subarray(PRIORITY_BYTES) : fragment);
@@ -207,7 +203,7 @@ export class FrameReader {
     if (parts.length > BLOCK_PARTS || this.partsBytes > BLOCK_BYTES) {
       fail(
         Reason.Calm,
-        `an HTTP/2 header block has more than ${BLOCK_PARTS} frames or ${BLOCK_BYTES} bytes`,
+        `its header block has more than ${BLOCK_PARTS} frames or ${BLOCK_BYTES} bytes`,
       );
     }
     if (!isWhole) return;
@@ -218,8 +214,8 @@ export class FrameReader {
   }
 }
 
-function fail(reason: number, message: string): never {
-  throw new ConnectionError(reason, message);
+function fail(reason: number, what: string): never {
+  throw new ConnectionError(reason, `received an invalid HTTP/2 frame (${what})`);
 }
 
 /** Checks which stream a frame names and how long it is, type by type (§6.1 to §6.10). */
@@ -227,39 +223,34 @@ function checkHead(type: number, flags: number, stream: number, size: number): v
   switch (type) {
     case FrameType.Data:
     case FrameType.Headers:
-      if (stream === 0) fail(Reason.Protocol, 'HTTP/2 does not allow DATA or HEADERS on stream 0');
+      if (stream === 0) fail(Reason.Protocol, 'DATA or HEADERS on stream 0');
       if ((flags & Flag.Padded) !== 0 && size === 0)
-        fail(Reason.FrameSize, 'a padded HTTP/2 frame is too short');
+        fail(Reason.FrameSize, 'it is marked as padded, but is empty');
       return;
     case FrameType.Priority:
     case FrameType.PushPromise:
-      if (stream === 0)
-        fail(Reason.Protocol, 'HTTP/2 does not allow PRIORITY or PUSH_PROMISE on stream 0');
+      if (stream === 0) fail(Reason.Protocol, 'PRIORITY or PUSH_PROMISE on stream 0');
       return;
     case FrameType.ResetStream:
-      if (stream === 0) fail(Reason.Protocol, 'HTTP/2 does not allow RST_STREAM on stream 0');
-      if (size !== 4) fail(Reason.FrameSize, `HTTP/2 does not allow RST_STREAM of ${size} bytes`);
+      if (stream === 0) fail(Reason.Protocol, 'RST_STREAM on stream 0');
+      if (size !== 4) fail(Reason.FrameSize, `RST_STREAM of ${size} bytes`);
       return;
     case FrameType.Settings:
-      if (stream !== 0)
-        fail(Reason.Protocol, 'HTTP/2 does not allow SETTINGS on a stream other than 0');
+      if (stream !== 0) fail(Reason.Protocol, 'SETTINGS on a stream other than 0');
       if (size % 6 !== 0 || ((flags & Flag.Ack) !== 0 && size !== 0)) {
-        fail(Reason.FrameSize, `HTTP/2 does not allow SETTINGS of ${size} bytes`);
+        fail(Reason.FrameSize, `SETTINGS of ${size} bytes`);
       }
       return;
     case FrameType.Ping:
-      if (stream !== 0)
-        fail(Reason.Protocol, 'HTTP/2 does not allow PING on a stream other than 0');
-      if (size !== 8) fail(Reason.FrameSize, `HTTP/2 does not allow PING of ${size} bytes`);
+      if (stream !== 0) fail(Reason.Protocol, 'PING on a stream other than 0');
+      if (size !== 8) fail(Reason.FrameSize, `PING of ${size} bytes`);
       return;
     case FrameType.GoAway:
-      if (stream !== 0)
-        fail(Reason.Protocol, 'HTTP/2 does not allow GOAWAY on a stream other than 0');
-      if (size < 8) fail(Reason.FrameSize, `HTTP/2 does not allow GOAWAY of ${size} bytes`);
+      if (stream !== 0) fail(Reason.Protocol, 'GOAWAY on a stream other than 0');
+      if (size < 8) fail(Reason.FrameSize, `GOAWAY of ${size} bytes`);
       return;
     case FrameType.WindowUpdate:
-      if (size !== 4)
-        fail(Reason.FrameSize, `HTTP/2 does not allow WINDOW_UPDATE of ${size} bytes`);
+      if (size !== 4) fail(Reason.FrameSize, `WINDOW_UPDATE of ${size} bytes`);
       return;
     default:
   }
@@ -269,6 +260,6 @@ function checkHead(type: number, flags: number, stream: number, size: number): v
 function unpadded(payload: Buffer, flags: number): Buffer {
   if ((flags & Flag.Padded) === 0) return payload;
   const end = payload.length - payload[0]!;
-  if (end < 1) fail(Reason.Protocol, 'an HTTP/2 frame has more padding than payload');
+  if (end < 1) fail(Reason.Protocol, 'it has more padding than payload');
   return payload.subarray(1, end);
 }

@@ -112,20 +112,20 @@ export function readSettings(payload: Buffer, take: (id: number, value: number) 
     if (id === Setting.EnablePush && value > 1) {
       throw new ConnectionError(
         Reason.Protocol,
-        'the HTTP/2 setting ENABLE_PUSH is neither 0 nor 1',
+        'received an invalid HTTP/2 setting (ENABLE_PUSH is neither 0 nor 1)',
       );
     }
     if (id === Setting.InitialWindowSize && value > LARGEST_WINDOW_BYTES) {
       throw new ConnectionError(
         Reason.FlowControl,
-        `the HTTP/2 setting INITIAL_WINDOW_SIZE is too large: ${value}`,
+        `received an invalid HTTP/2 setting (INITIAL_WINDOW_SIZE is too large: ${value})`,
       );
     }
     const isFrameSize = value >= DEFAULT_FRAME_BYTES && value <= LARGEST_FRAME_BYTES;
     if (id === Setting.MaxFrameSize && !isFrameSize) {
       throw new ConnectionError(
         Reason.Protocol,
-        `the HTTP/2 setting MAX_FRAME_SIZE is out of range: ${value}`,
+        `received an invalid HTTP/2 setting (MAX_FRAME_SIZE is out of range: ${value})`,
       );
     }
     take(id, value);

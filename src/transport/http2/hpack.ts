@@ -75,7 +75,8 @@ export class HpackDecoder {
       if (this.invalid.size > 0 && this.invalid.has(field)) this.problem = INVALID;
       if (bytes <= LIST_BYTES) fields.push(field);
     }
-    if (bytes > LIST_BYTES) this.problem = `the header fields exceed ${LIST_BYTES} bytes`;
+    if (bytes > LIST_BYTES)
+      this.problem = `the received HTTP/2 header fields exceed ${LIST_BYTES} bytes`;
     if (this.problem === '' && this.changes === changes && block.length <= KEPT_BYTES) {
       this.former = { block: Buffer.from(block), fields };
     }
@@ -94,11 +95,8 @@ export class HpackDecoder {
     if (first < 0x20) return this.literal(4);
     const limit = this.number(5);
     if (limit > TABLE_BYTES)
-      throw new HpackError(
-        `the HPACK table size ${limit} exceeds the limit of ${TABLE_BYTES} bytes`,
-      );
-    if (!isFirst)
-      throw new HpackError('the HPACK table size changes in the middle of a header block');
+      throw new HpackError(`the table size ${limit} exceeds the limit of ${TABLE_BYTES} bytes`);
+    if (!isFirst) throw new HpackError('the table size changes in the middle of a header block');
     this.limit = limit;
     this.changes += 1;
     this.evict();
@@ -108,7 +106,7 @@ export class HpackDecoder {
   private known(index: number): HeaderField {
     const field = STATIC[index - 1] ?? this.table[this.table.length - index + STATIC.length];
     if (field === undefined)
-      throw new HpackError(`the HPACK table has no header field with index ${index}`);
+      throw new HpackError(`the table has no header field with index ${index}`);
     return field;
   }
 
@@ -146,26 +144,26 @@ export class HpackDecoder {
       value += (byte & 0x7f) * factor;
       if (byte < 0x80 && value <= LIST_BYTES) return value;
     }
-    throw new HpackError('an integer in an HPACK header block is too large');
+    throw new HpackError('an integer is too large');
   }
 
   private text(): string {
     const isHuffman = (this.block[this.at] ?? 0) >= 0x80;
     const start = this.number(7) + this.at;
     const { block, at } = this;
-    if (start > block.length) throw new HpackError('an HTTP/2 header field is truncated');
+    if (start > block.length) throw new HpackError('a header field is truncated');
     this.at = start;
     return isHuffman ? unpack(block.subarray(at, start)) : block.toString('latin1', at, start);
   }
 
   private byte(): number {
     const byte = this.block[this.at++];
-    if (byte === undefined) throw new HpackError('an HTTP/2 header field is truncated');
+    if (byte === undefined) throw new HpackError('a header field is truncated');
     return byte;
   }
 }
 
-const INVALID = 'a header field has characters that are not allowed';
+const INVALID = 'a received HTTP/2 header field has characters that are not allowed';
 
 /**
  * Names have visible characters, no capital letters, and a colon only at the beginning. Values have

@@ -54,10 +54,10 @@ export function unpack(bytes: Buffer): string {
         code = 0;
         bits = 0;
       } else if (bits === LONGEST_CODE)
-        throw new HpackError('an HTTP/2 header has an invalid Huffman code');
+        throw new HpackError('a header has an invalid Huffman code');
     }
   }
   if (bits > 7 || code !== 2 ** bits - 1)
-    throw new HpackError('an HTTP/2 header has a Huffman string with invalid padding');
+    throw new HpackError('a header has a Huffman string with invalid padding');
   return out.toString('latin1', 0, size);
 }

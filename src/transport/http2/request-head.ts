@@ -29,24 +29,28 @@ export function requestHead(fields: HeaderFields): RequestHead | string {
   let regular = 0;
   for (const [name, value] of fields) {
     if (name.charCodeAt(0) === COLON) {
-      if (regular > 0) return `the pseudo-header ${name} follows regular header fields`;
+      if (regular > 0)
+        return `invalid HTTP/2 request: the pseudo-header ${name} follows regular header fields`;
       if (name === ':method' && method === null) method = value;
       else if (name === ':scheme' && scheme === null) scheme = value;
       else if (name === ':path' && path === null) path = value;
       else if (name === ':authority' && authority === null) authority = value;
-      else return `the pseudo-header ${name} is repeated or does not belong into a request`;
+      else return `invalid HTTP/2 request: the pseudo-header ${name} is repeated or unknown`;
       continue;
     }
     regular += 1;
-    if (OF_CONNECTIONS.has(name)) return `the header ${name} has no meaning in HTTP/2`;
-    if (name === 'te' && value !== 'trailers') return `the header te is ${value}, not "trailers"`;
+    if (OF_CONNECTIONS.has(name))
+      return `invalid HTTP/2 request: it has the header ${name}, which only HTTP/1 allows`;
+    if (name === 'te' && value !== 'trailers')
+      return `invalid HTTP/2 request: the header "te" is ${value}, not "trailers"`;
     if (name === 'content-length') {
       if (!/^\d{1,15}$/.test(value))
         return `the header content-length is ${value}, which is not a valid length`;
       contentLength = Number(value);
     }
   }
-  if (method === 'CONNECT') return 'the HTTP method CONNECT is not served';
-  if (!method || !scheme || !path) return 'the pseudo-header :method, :scheme or :path is missing';
+  if (method === 'CONNECT') return 'this server does not support the HTTP method CONNECT';
+  if (!method || !scheme || !path)
+    return 'invalid HTTP/2 request: the pseudo-header :method, :scheme or :path is missing';
   return { method, path, fields, contentLength };
 }

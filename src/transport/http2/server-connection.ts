@@ -155,13 +155,17 @@ export class ServerConnection extends Http2Connection {
     const stream = this.streams.get(id);
     if (stream !== undefined) this.onTrailers(stream, fields, last);
     else if (id % 2 === 0) {
-      throw new ConnectionError(Reason.Protocol, 'an HTTP/2 client must use odd stream ids');
+      throw new ConnectionError(
+        Reason.Protocol,
+        'the client opened an HTTP/2 stream with an even id, but must use odd stream ids',
+      );
     } else if (id > this.lastId) this.begin(id, fields, last);
     else if (!this.wasLeft(id)) {
       this.checkEnded(id);
       throw new ConnectionError(
         Reason.Protocol,
-        `HTTP/2 stream ids must increase, but stream ${id} begins after stream ${this.lastId}`,
+        `the client opened HTTP/2 stream ${id} after stream ${this.lastId}, but stream ids ` +
+          'must increase',
       );
     }
   }
@@ -231,7 +235,7 @@ export class ServerConnection extends Http2Connection {
     this.flush();
     this.socket.end();
     clock
-      .setTimeout(() => this.close('the client did not close the connection'), LINGER_MS)
+      .setTimeout(() => this.close('the client did not close the connection in time'), LINGER_MS)
       .unref();
   }
 

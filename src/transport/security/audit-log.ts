@@ -69,7 +69,7 @@ export class AuditLog {
           loss.report('error', 'lines of the audit log are dropped: its disk does not work');
         },
         lossLine: (lost) => {
-          loss.resolve(`the audit log is complete again; ${lost} were dropped`);
+          loss.resolve(`the audit log is complete again; ${lost} lines were dropped`);
           return `{"time":"${this.now()}","outcome":"LOST","lost":${lost}}\n`;
         },
         ownerOf: ownerOfLine,

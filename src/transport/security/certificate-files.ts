@@ -138,7 +138,7 @@ export class CertificateFiles {
     this.stamp = stamp;
     this.said = '';
     this.version += 1;
-    this.onProblem(`the changed certificates in ${this.directory} are in use`, 'info');
+    this.onProblem(`the changed certificates in ${this.directory} are in use from now on`, 'info');
     return true;
   }
 
@@ -199,7 +199,7 @@ export class CertificateFiles {
       throw KvsError.ofProcess('CERTIFICATES', what, renew);
     }
     if (path === null) {
-      const what = `${file} is from a CA that is not in ca.crt beside it`;
+      const what = `${file} is from a CA that is not in ca.crt of the same directory`;
       const hint = `${renew}, or append the certificates of its intermediate CAs to it`;
       throw KvsError.ofProcess('CERTIFICATES', what, hint);
     }

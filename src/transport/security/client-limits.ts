@@ -102,7 +102,10 @@ export class Quota {
   admit(): string | null {
     const { client, connections, limits, socket } = this;
     if (limits.isBehind(this.sender.name))
-      return `the audit log has not written the earlier requests of ${client} yet`;
+      return (
+        'the request was refused, because the audit log has not written the earlier requests ' +
+        `of ${client} yet; try again later`
+      );
     const { sockets } = limits.usageOf(client);
     if (sockets.has(socket)) return null;
     if (connections > 0 && sockets.size >= connections) {

@@ -60,9 +60,10 @@ export function credentialsOf(identity: ClientIdentity): Credentials {
   throw KvsError.ofProcess(
     'CERTIFICATES',
     user === ''
-      ? 'a token is given without TLS'
+      ? 'a token is given without TLS, so it would be sent unencrypted'
       : 'a user is given without the directory of the certificates',
-    'name the directory that has ca.crt (tls.directory; --certs-dir), or use a token with kvss://',
+    'name the directory that has ca.crt (option tls.directory, or --certs-dir), or use a token ' +
+      'with a kvss:// URL',
   );
 }
 
@@ -156,6 +157,11 @@ export class TlsCredentials implements Credentials {
 
   private check(socket: Socket, chain: Chain): void {
     if (this.certificates.accepts(chain)) return;
-    socket.destroy(new Error('the certificate of the server is not accepted any more'));
+    socket.destroy(
+      new Error(
+        'the certificate of the server is not accepted any more: it has expired, or its CA is no ' +
+          'longer trusted',
+      ),
+    );
   }
 }

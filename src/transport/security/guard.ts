@@ -24,11 +24,11 @@ import { Rule } from './rules.js';
 
 /** The error for a call whose certificate or token has expired or was revoked after it started. */
 export const IS_OVER = 'the certificate or token is not accepted any more';
-/** Precedes a token in the field `authorization`. */
+/** The prefix of a token in the header `authorization`. */
 export const BEARER = 'Bearer ';
 /** Header with the name of the user whose call a server forwards. */
 export const USER_FIELD = 'kvs-user';
-/** Header with the address of the forwarded call's user. */
+/** Header with the network address of the user whose call a server forwards. */
 export const ADDRESS_FIELD = 'kvs-address';
 /**
  * Header with the hash of the forwarded call's token. The receiver checks it again, because the
@@ -50,9 +50,9 @@ export function fieldsFor({ role, name, address, tokenHash, endsMs }: Identity):
   return fields;
 }
 
-/** Interval at which servers look for changed certificates, ms. */
+/** Interval at which a TLS listener looks for changed certificate files, ms. */
 const RENEW_MS = 500;
-/** Time for a TLS handshake, ms. */
+/** Timeout of a TLS handshake, ms. */
 const HANDSHAKE_MS = 5000;
 
 /** Protects the ports of a daemon: identifies clients, and decides which methods each may call. */
@@ -67,14 +67,14 @@ export interface Guard {
    * authentication.
    */
   checkAddress(address: string): void;
-  /** Keeps the certificates of a TLS server current, for new connections. Returns the server. */
+  /** Makes `server` use changed certificate files for its new connections. Returns `server`. */
   renews<T extends TlsServer>(server: T): T;
   identityOfPeer(socket: Socket): Identity;
   /** True if the sender may learn the names and sizes of all namespaces and users (S4). */
   seesAll(sender: Identity): boolean;
   /**
-   * Returns the identity of a request's sender. `peer` is that of its connection; a token or a
-   * forwarding server's headers override it.
+   * Returns who sent a request. That is `peer`, the identity from the connection's certificate,
+   * unless the headers have a token, or name the user for whom a server forwards the request.
    */
   identityOf(peer: Identity, fields: HeaderFields): Identity;
   /**
@@ -84,7 +84,7 @@ export interface Guard {
   refusal(rule: Rule, sender: Identity, method: string): Partial<ServiceError> | null;
 }
 
-/** Receives every request that is refused for lack of an identity or a permission. */
+/** Called for every request that is refused for lack of an identity or a permission. */
 export type OnRefusal = (sender: Identity, method: string, why: Partial<ServiceError>) => void;
 
 /** Command-line options of both daemons. */
@@ -125,7 +125,9 @@ export class OpenGuard implements Guard {
     if (isLoopback(parseAddress(address, 0)[0])) return;
     const risk = 'every process that reaches the port can read, change and delete all data';
     if (this.isInsecure) {
-      this.warn(`${address} is open, because there are no certificates: ${risk}`);
+      this.warn(
+        `${address} is open to anyone, because this process has no TLS certificates: ${risk}`,
+      );
       return;
     }
     const what = address.endsWith(':0') ? `a port of ${address.slice(0, -2)}` : address;

@@ -114,7 +114,8 @@ export function identityOfPeer(socket: TLSSocket, isAccepted: (chain: Chain) => 
   }
   const isOver = (): boolean => !isAccepted(chain);
   const [name, unit] = ['CN', 'OU'].map((part) => partOf(certificate.subject, part));
-  if (name === undefined) return unknown(address, 'the certificate has no name');
+  if (name === undefined)
+    return unknown(address, 'the certificate has no name (CN) that identifies the client');
   if (unit !== 'node') {
     return isUserName(name)
       ? { ...userCalled(name, address, isOver), endsMs: endOf([certificate]) }

@@ -1,9 +1,9 @@
 import type { REQUESTS } from '../../wire/gen/fields.js';
 
 /**
- * The clients that may call a method. `User`: all with a certificate or a token; the core checks
- * operations key by key. `Monitor`: administrators and the user `monitor`. Servers may call
- * everything.
+ * Who may call a method. `User` admits every client with a certificate or a token; permissions on
+ * keys are checked later, in the core. `Monitor` admits administrators and the user `monitor`.
+ * Servers may call every method.
  */
 export const Rule = { Anyone: 0, User: 1, Admin: 2, Server: 3, Monitor: 4 } as const;
 export type Rule = (typeof Rule)[keyof typeof Rule];
@@ -95,7 +95,10 @@ export function ruleOfMethod(path: string): Rule {
   return METHODS.get(path) ?? (OF_ETCD.test(path) ? Rule.User : Rule.Server);
 }
 
-/** Returns the path for the audit log. Unknown paths share one name, as clients can invent any. */
+/**
+ * Returns the name under which the audit log records an HTTP path. All unknown paths become `*`,
+ * because clients can invent any number of them.
+ */
 export function nameOfPage(path: string): string {
   return Object.hasOwn(PAGES, path) ? path : '*';
 }

@@ -22,11 +22,11 @@ import { Throttle } from './throttle.js';
 
 const OVERLOADED = refused(Code.Overloaded, NO_MEMORY);
 
-/** Most invalid operations that are refused one by one; with more, the stream is closed. */
+/** A frame may have this many invalid operations, which are refused. More close the stream. */
 const MOST_REFUSED = 16;
 /**
- * This many buffered answers may be sent before the turn of the event loop ends, if they are at
- * least half of the open operations.
+ * Answers are normally buffered until the event loop's turn ends. From this number on they may be
+ * sent earlier, once at least half of the open operations are answered.
  */
 const HALF = 32;
 /**
@@ -35,14 +35,15 @@ const HALF = 32;
 const MANY = 128;
 
 /**
- * The server's side of an `Exchange` stream. A frame is submitted in one pass, and the answers of
- * one turn of the event loop share a frame. They are sent earlier when half of the open operations
- * are answered, so the client works on them while the server works on the rest. If writes are
- * replicated, answers are sent early only at `MANY`, because the client would otherwise send its
- * next writes in two groups, and each group costs time on every server.
+ * The server's side of an `Exchange` stream. It receives frames of operations, and sends the
+ * answers of one turn of the event loop in one frame. It sends them earlier once half of the open
+ * operations are answered, so that client and server work in parallel. Replicated writes are
+ * answered early only at `MANY` answers: the client would otherwise split its next writes into two
+ * batches, and each batch costs time on every replica.
  *
- * If a client does not read, the server stops reading from it. Large answers wait or are read again
- * later (`Batch`). If the other answers exceed the client's budget, its stream is closed.
+ * If a client does not read its answers, the server stops reading its requests, and postpones large
+ * answers (`Batch`). If the buffered answers still exceed the client's memory budget, the stream is
+ * closed.
  */
 export class ExchangeServer {
   isOpen = true;
@@ -51,7 +52,7 @@ export class ExchangeServer {
   private outstandingBytes = 0;
   /** Number of answers since the last flush. */
   private answered = 0;
-  /** True if the client sends no more, but still reads answers. */
+  /** True if the client has finished sending requests, but still reads answers. */
   private isEnding = false;
   /** True while the operations of a received frame are being passed to the server. */
   private passing = false;
@@ -160,9 +161,8 @@ export class ExchangeServer {
     // The sender is a server, which forwards each user's operations on a separate connection. So
     // the connection's memory is charged to that user.
     if (role === Role.Server) this.call.memory.assign(operations[0]!.identity);
-    // Forwarded operations have already queued at the first server, so this connection does not
-    // wait in the clients' queue again. Without certificates, only the hop count shows that the
-    // sender is a server.
+    // Marks a connection from another server, so its forwarded operations skip the clients' queue:
+    // they have already waited at that server. Without certificates, only `hops` reveals a server.
     if (role !== Role.User && operations[0]!.hops > 0) this.call.memory.isOfServer = true;
     this.outstanding += ids.length;
     const bytes = frame.length + ids.length * OBJECT_BYTES;
@@ -227,8 +227,8 @@ export class ExchangeServer {
   }
 
   /**
-   * True if a frame may be sent now. Large answers need not wait until earlier frames have left,
-   * because they gain nothing from batching.
+   * True if a frame may be sent now. Small answers wait until earlier frames are sent, and so form
+   * a batch. Large answers gain nothing from that, so they may be sent sooner.
    */
   private get mayWrite(): boolean {
     const { out, outflow } = this;
@@ -276,8 +276,8 @@ export class ExchangeServer {
 
   private isFull(): boolean {
     const { outstanding, outstandingBytes, pausedBytes } = STREAM_LIMITS;
-    // The server stops reading at twice the limits that our client library keeps to. So it never
-    // pauses that library, whose pings it would then not answer.
+    // The factor 2 keeps our client library, which obeys these limits, from being paused by them.
+    // A paused stream is not read, so the library's pings would get no answer.
     if (this.outstanding >= 2 * outstanding || this.unread > pausedBytes) return true;
     return this.outstandingBytes > 2 * outstandingBytes || !this.call.memory.hasCapacity(0, true);
   }

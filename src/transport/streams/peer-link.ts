@@ -206,7 +206,10 @@ export function servePeer(
       return false;
     }
     if (to !== 0 && to !== sink.self) {
-      refuse(status.FAILED_PRECONDITION, `this is server ${sink.self}, not ${to}`);
+      refuse(
+        status.FAILED_PRECONDITION,
+        `the connection was meant for server ${to}, but has reached server ${sink.self}`,
+      );
       return false;
     }
     // A server never connects to itself. This is the view leader, which checks if we are reachable.

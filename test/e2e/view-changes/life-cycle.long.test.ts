@@ -24,7 +24,7 @@ async function cloned(servers: number): Promise<[Departure, (...options: string[
 
 async function exitsAsDuplicate(server: Daemon): Promise<void> {
   await waitFor(`${server.name} to exit`, 60_000, () => !server.alive);
-  expect(server.logTail()).toMatch(/DUPLICATE_SERVER.*both are kept/);
+  expect(server.logTail()).toMatch(/DUPLICATE_SERVER.*neither copy was changed/);
 }
 
 test('a clone of a running server exits before it serves (V7)', async () => {

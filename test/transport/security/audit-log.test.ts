@@ -107,7 +107,7 @@ test('dropped lines show in the metrics, and the log has their number at the rec
   expect(lines.slice(1)).toEqual([
     'lines of the audit log are dropped: its disk does not work',
     'resolved: the audit log can be written again',
-    'resolved: the audit log is complete again; 3 were dropped',
+    'resolved: the audit log is complete again; 3 lines were dropped',
   ]);
 });
 

@@ -137,7 +137,10 @@ describe('a direct stream', () => {
     for (const [said, why] of [
       [Buffer.alloc(0), 'no answer in time'],
       [settings, 'no answer to a ping'],
-      [Buffer.from('HTTP/1.1 400 Bad Request\r\n\r\n'), 'the first HTTP/2 frame is not SETTINGS'],
+      [
+        Buffer.from('HTTP/1.1 400 Bad Request\r\n\r\n'),
+        'received an invalid HTTP/2 frame (the first frame is not SETTINGS)',
+      ],
     ] as const) {
       const silent = createServer((socket) => {
         undo.push(() => socket.destroy());

@@ -330,7 +330,9 @@ describe('messages between servers', () => {
       });
     expect(await refusalOf({ clusterId: 'other', to: 5 })).toMatch(/cluster cluster, not other/);
     // Its place may have been taken by a new server.
-    expect(await refusalOf({ clusterId: 'cluster', to: 4 })).toMatch(/this is server 5, not 4/);
+    expect(await refusalOf({ clusterId: 'cluster', to: 4 })).toMatch(
+      /meant for server 4, but has reached server 5/,
+    );
     expect(heard).toEqual([]);
   });
 
