@@ -10,7 +10,10 @@ import { codeOnly, importsOf } from './support/source.js';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 
-/** Room → the rooms it may import. `sim` also reaches the ports: files named port.ts. */
+/**
+ * For each folder (room) of `src` or `src/tools`, the folders that it may import from. `sim` may
+ * also import any file named port.ts.
+ */
 const mayImport: Record<string, readonly string[]> = {
   core: [],
   runtime: ['core'],
@@ -56,7 +59,7 @@ const mayImport: Record<string, readonly string[]> = {
   ],
 };
 
-/** Rooms of the core, from the lowest on → the rooms that each may import. */
+/** For each folder of `src/core`, lowest layer first, the other folders that it may import from. */
 const mayImportInCore: Record<string, readonly string[]> = {
   common: [],
   view: ['common'],
@@ -108,7 +111,7 @@ const mayImportInCore: Record<string, readonly string[]> = {
 };
 
 interface Source {
-  /** From the root, with forward slashes. */
+  /** Path relative to the repository's root, with forward slashes. */
   readonly path: string;
   readonly text: string;
   readonly code: string;
@@ -155,7 +158,7 @@ function roomOf(path: string): string {
   return /^src\/(?:tools\/)?([^/]+)\//.exec(path)?.[1] ?? '';
 }
 
-/** Source files that a file imports, from the root. */
+/** Returns the source files that a file imports, as paths relative to the repository's root. */
 function targetsOf(path: string, text: string): string[] {
   return importsOf(text)
     .filter((name) => name.startsWith('.'))
@@ -222,7 +225,7 @@ describe('imports', () => {
 
   test('make no circle, types included', () => {
     const targets = new Map(src.map(({ path, text }) => [path, targetsOf(path, text)]));
-    // Files that import nothing that is left are removed until only circles remain.
+    // Repeatedly removes the files that import no remaining file. What remains has an import cycle.
     for (let before = -1; before !== targets.size;) {
       before = targets.size;
       for (const [path, some] of targets) {
@@ -308,7 +311,8 @@ describe('the client library', () => {
   test('takes timers and the time from runtime/clock.ts, which fake timers do not affect', () => {
     const banned =
       /(?<![.\w])(?:(?:set|clear)(?:Timeout|Interval|Immediate)\(|queueMicrotask|performance\b|Date\.now|new Date\(\)|AbortSignal\.timeout)|\b(?:nextTick|hrtime)\b/;
-    // Adapters exchange dates with the application, so they read its clock, also if that is fake.
+    // Adapters may call `Date.now`, because they exchange timestamps with the application, and so
+    // must use the same clock, even a fake one.
     const isAppTime = (found: string): boolean => /\/adapters\/.*: Date\.now$/.test(found);
     expect(matches(others, banned, 'code').filter((found) => !isAppTime(found))).toEqual([]);
     expect(matches(others, /from 'node:timers/, 'text')).toEqual([]);
@@ -344,7 +348,7 @@ describe('a fault in one call ends no process (R1)', () => {
   });
 });
 
-/** A search in the text of an error, or its comparison with anything but the empty text. */
+/** Patterns for code that searches an error's message, or compares it with a non-empty string. */
 const TEXT = String.raw`(?:\b(?:message|details?|reason|why|hint)|\bString\((?:error|cause)\))`;
 const READS_TEXT = new RegExp(
   [
@@ -355,7 +359,10 @@ const READS_TEXT = new RegExp(
 );
 
 describe('no decision is made from the text of an error', () => {
-  /** Files that choose words for people from texts of libraries that have no code for the cause. */
+  /**
+   * Files that may inspect error messages of other libraries, which have no error code for the
+   * cause, in order to show the user a clearer message.
+   */
   const TRANSLATORS = [
     'src/cli/call/request-json.ts', // JSON.parse
     'src/cli/options.ts', // Commander
@@ -397,7 +404,7 @@ describe('words', () => {
   });
 });
 
-/** Files that belong to the project: in a checkout git knows, elsewhere the usual folders. */
+/** Lists the project's files with git or, outside a git checkout, from the usual folders. */
 function projectFiles(): string[] {
   try {
     const listed = execFileSync('git', ['ls-files', '-co', '--exclude-standard', '-z'], {
@@ -412,7 +419,7 @@ function projectFiles(): string[] {
   }
 }
 
-/** Targets of links and images, from the root. */
+/** Returns the files that a page links to or shows, as paths relative to the repository's root. */
 function linksOf(page: string): string[] {
   const links = read(page).matchAll(
     /\]\(<?([^)\s>]+)|^\[[^\]]+\]:\s*(\S+)|(?:src|srcset|href)="([^"]+)"/gm,

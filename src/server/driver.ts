@@ -60,8 +60,8 @@ const FEW_MESSAGES = 2;
 /** A forwarded operation whose connection broke is routed again after this time, ms. */
 const FORWARD_AGAIN_MS = 50;
 /**
- * With more unwritten bytes than this in the engine, the server admits only a small reserve of
- * writes (U3). Up to twice as much may be in memory while they are written.
+ * While the storage engine buffers more unwritten bytes than this, the server accepts only a few
+ * new writes (U3). The buffers may still grow to twice this size.
  */
 const OVERLAY_BYTES = 64 * 1024 * 1024;
 
@@ -132,7 +132,7 @@ export class Driver implements Outbox {
   readonly monitor: RequestMonitor;
   readonly alarm: DriverReports['alarm'];
   readonly deleted: Outbox['deleted'];
-  /** Called after each tick, so that other periodic work needs no wake-up of its own. */
+  /** Called after each tick of the state machine, so that other periodic work needs no timer. */
   onTick: () => void = () => undefined;
   private readonly fatal: DriverReports['fatal'];
   private readonly requests = new WindowMap<ServedRequest>();
@@ -141,14 +141,17 @@ export class Driver implements Outbox {
    * metrics.
    */
   private answered: ServedRequest | null = null;
-  /** The sender of the current input: a peer, this server after a disk flush, or otherwise 0. */
+  /**
+   * The server that caused the current input, for metrics: a peer that sent a message, or this
+   * server if its disk flush has finished. 0 for all other inputs.
+   */
   private source: Ordinal = 0;
   private nextRequest = 1;
   /** Operations that are not processed yet, by stream and in order. */
   private readonly arrived = new Map<object, Arrived[]>();
   /**
-   * Messages that wait for the newest group commit of the write-ahead log. Those of older group
-   * commits are held by their callbacks.
+   * Outgoing messages that may be sent only when the newest group commit of the write-ahead log is
+   * durable. Messages that wait for older group commits are kept by the callbacks of those commits.
    */
   private held: Held | null = null;
   private flushing = false;
@@ -197,8 +200,8 @@ export class Driver implements Outbox {
   }
 
   /**
-   * Waits at most `deadlineMs` until other servers have taken over this server's logs, and have its
-   * causal writes.
+   * Prepares a shutdown: waits at most `deadlineMs` until other servers have taken over this
+   * server's logs, and have received its writes to causal namespaces.
    */
   async leave(deadlineMs: number): Promise<void> {
     this.run(() => this.machine.prepareToStop());
@@ -222,8 +225,8 @@ export class Driver implements Outbox {
   async stop(): Promise<void> {
     this.stopped = true;
     clearTimeout(this.ticker);
-    // Waiting for the store makes a running checkpoint skip its pauses. The error is ignored,
-    // because the store reports failures itself.
+    // Asks the store to write its buffers urgently, so that a running checkpoint stops pausing for
+    // clients and ends sooner. An error is ignored, because the store reports failures itself.
     await this.storage.store.settled().catch(() => undefined);
     await this.checkpointing;
     await this.checkpoint();
@@ -263,17 +266,18 @@ export class Driver implements Outbox {
       this.storage.store.prefetch(operations);
     }
     const made = { operations, ids, answers, arrivedMs, isCounted, at: 0 };
-    // A scan, count or clear may have to wait until the store has sorted its buffered writes. These
-    // arrive alone, and later operations may overtake them: see `ScanQueue`.
+    // A scan, count or clear may have to wait until the store has sorted its buffered writes. Such
+    // an operation is always submitted alone, and later operations may overtake it (see
+    // `ScanQueue`).
     const sorted = operations.length === 1 ? this.sortFor(operations[0]!) : null;
     if (sorted === null) this.enqueue(made);
     else sorted.then(() => this.enqueue(made)).catch(this.fatal);
   }
 
   /**
-   * Sorts the store's buffered writes for a scan, count or clear. Returns null if that is not
-   * needed. It is done beforehand, because the state machine must read in the same step in which it
-   * checks its lease and locks.
+   * Sorts the store's buffered writes for a scan, count or clear; null if that is not needed.
+   * Sorting happens before the state machine gets the operation, because the state machine cannot
+   * wait between checking its lease and locks, and reading.
    */
   private sortFor(operation: Operation): Promise<void> | null {
     if (!isOfLog(operation.kind) || operation.snapshot !== null) return null;
@@ -296,9 +300,9 @@ export class Driver implements Outbox {
   }
 
   /**
-   * Processes operations that have arrived, for one `TimeSlice`. The rest waits for the next
-   * turn of the event loop, because reads may block on the disk and the server's heartbeats must
-   * not be late. Then the next client has its turn.
+   * Processes queued operations until the `TimeSlice` is used up, because reads may block on the
+   * disk and heartbeats must not be late. The remaining operations wait for the next turn of the
+   * event loop, which begins with the next client.
    */
   private serve(): void {
     this.run((now) => {
@@ -382,8 +386,8 @@ export class Driver implements Outbox {
       for (let index = 0; index < to.length; index += 1)
         this.say(to[index]!, messages[index]!, now);
     });
-    // A few messages are sent now. Many are sent with those of the next batch, because twice as
-    // many frames would cost more time than they save.
+    // One or two messages are sent at once. More than that wait for the end of the next batch,
+    // because sending them separately would double the number of network frames.
     if (held.messages.length <= FEW_MESSAGES) this.network.flush();
   }
 
@@ -423,8 +427,8 @@ export class Driver implements Outbox {
       return 0;
     const { store, backlog } = this.storage;
     if (backlog === 0) return 0;
-    // LevelDB's compactions are deferred after a start. Their backlog now delays this write, so
-    // start them.
+    // LevelDB's compactions are postponed for a while after the server starts. Starts them now,
+    // because writes are already being slowed down for lack of compaction.
     if (store.isStarting) store.resume();
     return this.writeDelay.next(memoryOf(operation), backlog, monotonicMs());
   }
@@ -525,7 +529,9 @@ export class Driver implements Outbox {
     void complete();
   }
 
-  /** Passes an input to the state machine, and schedules the flush of the batch. */
+  /**
+   * Passes an input to the state machine, and schedules `endBatch` to send the resulting messages.
+   */
   private run(input: (now: number) => void): void {
     if (this.stopped) return;
     this.later.push(input);
@@ -534,7 +540,7 @@ export class Driver implements Outbox {
     this.endBatchSoon();
   }
 
-  /** Processes the inputs, including those that they cause. Returns their number. */
+  /** Runs all queued inputs, including any that are queued meanwhile. Returns how many ran. */
   private drain(): number {
     let inputs = 0;
     this.running = true;
@@ -642,10 +648,14 @@ export class Driver implements Outbox {
     }
   }
 
-  /** Routes an operation again after its link broke. Its request number makes that idempotent. */
+  /**
+   * Routes a forwarded operation again after the connection to the other server broke. A write is
+   * not applied twice, because it keeps the client's request number.
+   */
   private routeAgain(request: number, operation: Operation, deadlineMs: number): void {
-    // Does nothing if the request is already answered. Negative requests are the state machine's
-    // own, and are never in `requests`.
+    // A client's request that is no longer in `requests` is already answered. Requests with
+    // negative numbers come from the state machine itself and are never in that map, so they always
+    // continue.
     const served = this.requests.get(request);
     if ((request > 0 && served === undefined) || this.stopped) return;
     setTimeout(() => {

@@ -10,8 +10,9 @@ import type { Driver } from './driver.js';
 import { RequestCounts } from './metrics/request-counts.js';
 
 /**
- * Receives everything from the network. The port must be bound before the server can register, but
- * the driver runs only once it belongs to a cluster. Until then operations are refused.
+ * Passes client operations and peer messages from the network to the driver. A server must listen
+ * before it can register with the view leader, but has no driver until it has joined a cluster.
+ * Until then, operations are refused.
  */
 export class Inbound implements OperationSink, PeerSink {
   private driver: Driver | null = null;

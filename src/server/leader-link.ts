@@ -30,8 +30,8 @@ import { notLeaderText } from './leader-relay.js';
 /** Time without an answer after which registration is retried, ms. It doubles up to `most`. */
 const CALL_MS = { least: 300, most: 2000 } as const;
 /**
- * The wait for an answer to a registration is at least this, ms, times the number of servers,
- * because all may register together.
+ * Minimum time to wait for the answer to a registration, in ms per server of the cluster, because
+ * all servers may register at once.
  */
 const CALL_PER_SERVER_MS = 5;
 /** Deadline of a registration, ms. Its answer may wait for two writes to a slow view store. */
@@ -45,23 +45,23 @@ const RETRY_MS = 200;
  */
 const TAKEOVER_RETRY_MS = 25;
 /**
- * Interval of health checks of a view leader with standbys, ms. After twice this time without an
- * answer, the server looks for a new one.
+ * Interval at which the server checks the view leader's health if there are standbys, ms. After two
+ * intervals without an answer, the server looks for a new active view leader.
  */
 const CHECK_MS = 250;
 const RETRY_CAP_MS = 2000;
 /**
- * Longest backoff between registrations of a server that has joined before, ms: `least`, or
- * `perServer` times the cluster's size. It is short, because a view leader that lost its view must
- * receive such a registration before it creates a new cluster.
+ * Longest pause between a cluster member's attempts to register, ms: `perServer` times the number
+ * of servers, but at least `least`. The pause is short, because a view leader that has lost its
+ * stored view creates a new cluster unless a member of the old one registers in time.
  */
 const MEMBER_RETRY_MS = { least: 250, perServer: 30 } as const;
 /** Code for an error that carries no refusal code. */
 const UNNAMED = 'REFUSED';
 const RECOVERING: ErrorCode = 'RECOVERING';
 /**
- * An unreachable view leader is logged as a warning after this time, ms, which is longer than its
- * restart takes.
+ * The server logs a warning once the view leader has been unreachable for this time, ms. A normal
+ * restart of the view leader takes less.
  */
 const WARN_MS = 10_000;
 
@@ -100,8 +100,9 @@ export class LeaderLink {
   private address = '';
   private monitor: Monitor | null = null;
   /**
-   * Cluster id of the open heartbeat stream. Without a stream it is '', and a view leader of any
-   * cluster is tried, because one that has lost its view (`--recover`) does not know the id.
+   * The cluster id that a view leader must have. It is '' while no heartbeat stream is open, which
+   * accepts any view leader, because one that is recovering a lost view (`--recover`) does not know
+   * the id yet.
    */
   private clusterId = '';
   private stream: Call<HeartbeatRequest> | null = null;
@@ -114,18 +115,18 @@ export class LeaderLink {
   /** True once this process has registered. */
   private registered = false;
   private waiting: NodeJS.Timeout | undefined;
-  /** Number of the current attempt to register, and when it started. */
+  /** Number of the current attempt to register. `attemptMs` is its start time, monotonic ms. */
   private attempt = 0;
   private attemptMs = -Infinity;
   /** Registrations in flight. A later attempt does not cancel them, and the first success wins. */
   private readonly calls = new Set<Cancellable>();
-  /** Logs that this server is not registered, and then that it is again. */
+  /** Logs when this server cannot register with the view leader, and when that problem is over. */
   private readonly absence: LoggedProblem;
   /** Number of servers in the view of this server; 0 if it is new. */
   private members = 0;
   /**
-   * True after a view leader reported that it has lost its view. Registrations then carry this
-   * server's view, from which it recovers.
+   * True after a view leader has reported that it lost its stored view. This server then sends its
+   * own copy with each registration, so that the view leader can recover the view.
    */
   private isViewWanted = false;
   /** Closes the heartbeat stream, if there is one, and registers again. */
@@ -187,7 +188,10 @@ export class LeaderLink {
     this.connect(0);
   }
 
-  /** Sends a message. It is dropped if there is no stream, because every message is repeated. */
+  /**
+   * Sends a message to the view leader. Without a heartbeat stream the message is dropped, which is
+   * safe because the server repeats its messages.
+   */
   send(message: LeaderMessage): void {
     this.stream?.write(leaderMessageToWire(message));
   }
@@ -297,8 +301,8 @@ export class LeaderLink {
       this.onRefused(new RegistrationRefused(error.errorCode, error.details));
       return;
     }
-    // A refusal may mean that another cluster's view leader is at the address. The server then
-    // keeps serving with its last view (V3).
+    // `isOther`: the refusal may come from the view leader of another cluster, which now has this
+    // address. This server then keeps serving with its last view (V3).
     const isOther = code === VIEW_LOST ? this.members > 0 : isFinal(error) && code !== NOT_LEADER;
     const { absence } = this;
     if (isOther) {
@@ -311,7 +315,11 @@ export class LeaderLink {
     if (code === ADDRESS_REFUSED) {
       // The view leader could not verify our address. The first such refusal is not logged, because
       // this machine may just have been busy.
-      if (failures > 0) absence.report('error', `not registered, trying again: ${error.details}`);
+      if (failures > 0)
+        absence.report(
+          'error',
+          `not registered with the view leader, trying again: ${error.details}`,
+        );
     } else if (code !== TOO_EARLY) {
       const what = `waiting for the view leader at ${this.addresses.join(', ')}: ${this.problem}`;
       const effect = this.members > 0 ? '; until it is back, no server can fail over or join' : '';
@@ -407,7 +415,10 @@ export class LeaderLink {
 /** Returns a hint for an unreachable view leader, which may be running without `--listen`. */
 function listenHint([address = '']: readonly string[], { name }: Credentials): string {
   const start = leaderCommand(address, name !== '');
-  return `; correct --leader, or start it with that address (its default is 127.0.0.1): ${start}`;
+  return (
+    '; correct --leader, or start the view leader on that address (by default it listens only ' +
+    `on 127.0.0.1): ${start}`
+  );
 }
 
 /** Returns the longest pause between two attempts to register. */
@@ -426,5 +437,5 @@ function isFinal({ status, refusal }: CallError): boolean {
 /** Returns the message for a WireError, and rethrows all other errors. */
 function invalid(error: unknown): string {
   if (!(error instanceof WireError)) throw error;
-  return `the view leader sent a view that is not valid: ${error.message}`;
+  return `the view leader sent an invalid cluster configuration (view): ${error.message}`;
 }

@@ -90,8 +90,8 @@ export function leaderRelay(
 /** Returns why a server refuses a call that only a view leader serves. `leader`: '' if unknown. */
 export function notLeaderText(leader: string): string {
   return (
-    'this is a server, not a view leader; name its view ' +
-    `leader${leader && `: --leader ${leader}`}`
+    "this is a server, not a view leader; use the view leader's address " +
+    `instead${leader && `: --leader ${leader}`}`
   );
 }
 

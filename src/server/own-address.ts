@@ -121,7 +121,8 @@ export class OwnAddress {
     const record = records.find((one) => !isOnlyFour || !isIPv6(one)) ?? records[0] ?? name;
     if (isOnlyFour && isIPv6(record) && !isLoopback(record)) {
       throw new Error(
-        "the view leader has an IPv6 address, and 0.0.0.0 opens only IPv4; use --listen '[::]'",
+        'the view leader has an IPv6 address, but this server listens only on IPv4 (0.0.0.0); ' +
+          "use --listen '[::]'",
       );
     }
     return sourceTowards(record, port);

@@ -14,7 +14,7 @@ import { type Driver, monotonicMs } from './driver.js';
 
 /** A disk is stuck if it has not finished a write for this time. */
 const STUCK_MS = 3000;
-const BEHIND = 'it accepts few operations until its disk has caught up';
+const BEHIND = 'this server accepts few operations until its disk has caught up with the writes';
 /** What every restart or failover causes is logged only when it lasts for this time. */
 const GRACE_MS = 10_000;
 
@@ -50,7 +50,10 @@ export class ServerReadiness {
     }
     const problem = this.leaderProblem();
     if (problem !== '') {
-      limits.push(`the view leader does not answer (${problem}): no other server can take over`);
+      limits.push(
+        `the view leader does not answer (${problem}): ` +
+          'no other server can take over if this one fails',
+      );
       const silence = silenceOf(driver.machine, monotonicMs());
       if (silence !== '') limits.push(silence);
     }

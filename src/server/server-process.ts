@@ -261,7 +261,8 @@ export class ServerProcess {
     if (driver !== null) await driver.leave(LEAVE_MS);
     if (driver?.machine.needed === true) {
       this.options.log.info(
-        'no view leader has handed the buckets of this server to others in time',
+        'stopping without a handover, because no view leader has moved the work of this server ' +
+          'to others in time',
       );
     }
     this.etcd?.stop();
@@ -339,7 +340,7 @@ export class ServerProcess {
     } else if (former !== undefined) {
       const why =
         former === address
-          ? 'a newer build has used its data directory'
+          ? 'a newer version of kvs has used its data directory'
           : `its address was ${former}, where a server with the same id may still run`;
       this.options.log.info(`this server serves only once the view leader answers, because ${why}`);
     }
@@ -485,7 +486,8 @@ export class ServerProcess {
     if (kind === 'damaged') this.damages += 1;
     const next =
       kind === 'lost'
-        ? 'write or delete it, unless it is ordered: see "Lost keys" in docs/troubleshooting.md'
+        ? 'write the key again or delete it; for a key of an ordered namespace, see "Lost keys" ' +
+          'in docs/troubleshooting.md'
         : 'a copy is requested from other replicas';
     this.options.log.error({ bucket }, `${detail}; ${next}`);
   }

@@ -84,7 +84,10 @@ async function start(options: ServerOptions): Promise<RunningServer> {
       `KVS_TEST_SIZES is ${SIZES_SEED}: caches and files have tiny sizes, for tests`,
     );
   if (settings.trustsTables)
-    options.log.warn('tables are not checked: values may be old or absent');
+    options.log.warn(
+      'because of --if-damaged salvage, data files are not checked for damage: values may be ' +
+        'old or absent',
+    );
   const process = new ServerProcess(options, leaders, storage, fail);
   try {
     return { ...(await process.start()), failed, stop: () => process.stop() };

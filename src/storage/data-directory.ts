@@ -133,8 +133,8 @@ export class DataDirectory {
     const incarnation = this.current.incarnation + 1;
     if (incarnation > MAX_INCARNATION) {
       const message =
-        `${this.path} was opened ${MAX_INCARNATION} times, which is the limit. Its data is ` +
-        'kept. If other servers have its data, start a new server with another directory.';
+        `${this.path} has reached the limit of ${MAX_INCARNATION} server starts. Its data is ` +
+        'kept. If other servers have its data, start a new server with another --data-dir.';
       throw new StorageError('EXHAUSTED', message);
     }
     const versions = this.hasGoneBack ? this.versions : ownVersions(this.versions.protocol);
@@ -238,15 +238,17 @@ function parseIdentity(path: string, text: string): Stored {
     throw damagedIdentity(path, 'it does not match its checksum');
   }
   const { format, id, cluster_id: clusterId, ordinal, incarnation } = fields;
-  if (typeof format !== 'number') throw damagedIdentity(path, 'format is missing');
+  if (typeof format !== 'number') throw damagedIdentity(path, 'its field "format" is missing');
   // A directory has no data before its server has joined a cluster.
   const versions = clusterId === '' ? ownVersions(BUILD.oldestProtocol) : versionsIn(path, fields);
   checkProtocol(path, versions.build, versions.protocol);
   checkFormat('data directory', path, format);
-  if (typeof id !== 'string' || id === '') throw damagedIdentity(path, 'id is not a string');
-  if (typeof clusterId !== 'string') throw damagedIdentity(path, 'cluster_id is not a string');
-  if (!isCount(ordinal)) throw damagedIdentity(path, 'ordinal is not a number');
-  if (!isCount(incarnation)) throw damagedIdentity(path, 'incarnation is not a number');
+  if (typeof id !== 'string' || id === '')
+    throw damagedIdentity(path, 'its field "id" is not a string');
+  if (typeof clusterId !== 'string')
+    throw damagedIdentity(path, 'its field "cluster_id" is not a string');
+  if (!isCount(ordinal)) throw damagedIdentity(path, 'its field "ordinal" is not a number');
+  if (!isCount(incarnation)) throw damagedIdentity(path, 'its field "incarnation" is not a number');
   return [{ id, clusterId, ordinal, incarnation }, versions];
 }
 
@@ -267,7 +269,7 @@ function parseObject(path: string, text: string): Record<string, unknown> {
     throw damagedIdentity(path, toError(error).message);
   }
   if (typeof value === 'object' && value !== null) return { ...value };
-  throw damagedIdentity(path, 'it is not an object');
+  throw damagedIdentity(path, 'it is not a JSON object');
 }
 
 function isCount(value: unknown): value is number {

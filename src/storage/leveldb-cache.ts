@@ -91,7 +91,7 @@ function writableFolder(): string {
   if (folder !== undefined) return folder;
   const places = [...userHomes(), temporaryHome()].join(' or ');
   throw noEngine(
-    `it cannot be kept in ${places}`,
+    `a compiled one cannot be kept in ${places}`,
     'Set XDG_CACHE_HOME to a directory that this user can write',
   );
 }
@@ -124,8 +124,9 @@ export async function compileOnce(
   } catch (error) {
     const { stderr, message } = toError(error) as Error & { stderr?: string };
     const cause = signal.aborted ? `it took ${COMPILE_MS / 60_000} minutes` : stderr || message;
-    const what = `its compilation in ${folder} has failed: ${cause.slice(0, OUTPUT_CHARACTERS)}`;
-    const remedy = 'Remove the cause. CXX names another compiler, and XDG_CACHE_HOME another place';
+    const what = `compiling one in ${folder} has failed: ${cause.slice(0, OUTPUT_CHARACTERS)}`;
+    const remedy =
+      'Fix that error, or set CXX to another compiler, or XDG_CACHE_HOME to another directory';
     throw noEngine(what.trim(), remedy, error);
   }
 }

@@ -36,8 +36,8 @@ export class StorageError extends Error {
 /** Returns the error for a data directory that cannot be used. `what`: whole sentences. */
 export function damaged(what: string, cause?: unknown): StorageError {
   const remedy =
-    'If other servers have its data, start the server with --if-damaged replace: it sets these ' +
-    'files aside, and copies from them. Otherwise restore a backup.';
+    'If other servers have this data, start the server with --if-damaged replace: it sets the ' +
+    'damaged files aside, and copies the data from those servers. Otherwise restore a backup.';
   return new StorageError('DAMAGED', `${what} ${remedy}`, { cause });
 }
 
@@ -59,7 +59,8 @@ export function typedEngineError(error: Error): Error {
   if (systemCode(cause) === 'LEVEL_CORRUPTION') {
     const message =
       `The storage engine has read a damaged block, which was not served: ${cause.message}. ` +
-      'Check the disk. The next start verifies all tables, and acts as --if-damaged says.';
+      'Check the disk, and start the server again: it then checks its data files, and the option ' +
+      '--if-damaged decides what happens to damaged ones.';
     return new StorageError('DAMAGED', message, { cause });
   }
   // A synchronous read has no code for it.

@@ -182,8 +182,8 @@ export async function openStorage(
 function checkSpan(path: string, log: Log, replayFrom: number, logEnd: number): void {
   if (replayFrom >= log.start && logEnd <= log.end) return;
   throw damaged(
-    `The log in ${path} spans ${log.start} to ${log.end}, but the storage engine needs ` +
-      `${replayFrom} to ${logEnd}: log files are missing. Nothing was changed.`,
+    `In ${path}, log files are missing: the write-ahead log has bytes ${log.start} to ` +
+      `${log.end}, but the storage engine needs ${replayFrom} to ${logEnd}. Nothing was changed.`,
   );
 }
 
@@ -200,8 +200,8 @@ async function checkNew(path: string, log: Log): Promise<void> {
   });
   if (snapshots.size === 0) return;
   throw damaged(
-    `The storage engine in ${path} is missing, with records that the log does not have. ` +
-      'Nothing was changed.',
+    `The storage engine in ${path} is missing, and its records cannot all be rebuilt from the ` +
+      'write-ahead log. Nothing was changed.',
   );
 }
 
@@ -452,7 +452,7 @@ export class Storage {
       if (error instanceof StorageError) throw error;
       const cause = toError(error);
       const what = `The shutdown could not be completed: ${cause.message}.`;
-      const kept = 'What was acknowledged is in the log.';
+      const kept = 'All acknowledged writes are safe in the write-ahead log.';
       throw new StorageError('FAILED', `${what} ${kept} ${remedyFor(cause)}`, { cause });
     } finally {
       await this.guards.reserve.close();

@@ -70,7 +70,7 @@ test('a caller at a wrong port learns what it has reached, and where to go', asy
     expect(await page.text()).toMatch(new RegExp(`gRPC port of a kvs ${daemon}; .* at ${http}`));
   }
   await expect(start('kvs-server', '--leader', server.listen)).rejects.toThrow(
-    `this is a server, not a view leader; name its view leader: --leader ${leader.listen}`,
+    `this is a server, not a view leader; use the view leader's address instead: --leader ${leader.listen}`,
   );
 });
 

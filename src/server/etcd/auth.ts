@@ -7,12 +7,12 @@ import type { EtcdHandlers } from './handlers.js';
 
 const OWN_USERS = ownError(
   'UNIMPLEMENTED',
-  "etcd's users and roles do not exist here",
-  'use `kvs-client user grant`, and `kvs-client token create` for a password',
+  "etcd's calls for users and roles are not supported",
+  'give permissions with `kvs-client user grant`, and passwords with `kvs-client token create`',
 );
 const BY_CERTIFICATES = ownError(
   'UNIMPLEMENTED',
-  'authentication is on if the servers have certificates',
+  "authentication cannot be turned on or off through etcd's API",
   'start the servers with --certs-dir to turn it on, or without to turn it off',
 );
 

@@ -5,8 +5,8 @@ import type { EtcdHandlers } from './handlers.js';
 
 const BY_VIEW_LEADER = ownError(
   'UNIMPLEMENTED',
-  'the view leader manages the members',
-  'start a kvs-server to add one, or use `kvs-client server drain`',
+  "members cannot be changed through etcd's API",
+  'start a kvs-server to add one, or use `kvs-client server drain` to remove one',
 );
 
 /** The members are the servers, because each of them takes every request. */

@@ -163,7 +163,7 @@ export class EtcdServer {
     if (view === null || view.rows.length === 0) return undefined;
     const name = this.nameFor(sender);
     const space = namespaceNamed(view, name);
-    const hint = `run \`kvs-client namespace create ${name} --kind ordered\`, or restore it`;
+    const hint = `run \`kvs-client namespace create ${name} --kind ordered\`, or restore a backup`;
     if (space === undefined) {
       // An empty store must not take the place of one that an operator is about to restore.
       if (
@@ -178,8 +178,8 @@ export class EtcdServer {
     if (space.history === undefined) {
       throw ownError(
         'FAILED_PRECONDITION',
-        `namespace ${name} is not ordered`,
-        `delete it, ${hint}`,
+        `namespace ${name} is not ordered, so it cannot serve etcd's API`,
+        `delete it, then ${hint}`,
       );
     }
     const store = new ServedStore(inbound, space);
@@ -231,5 +231,9 @@ function replaced({ space, isDeleted }: ServedStore): EtcdError {
   const why = isDeleted
     ? `namespace ${space.name} was deleted`
     : `the user is not bound to namespace ${space.name} any more`;
-  return ownError('FAILED_PRECONDITION', why, 'read again, because revisions start over');
+  return ownError(
+    'FAILED_PRECONDITION',
+    why,
+    'read the keys again, because the revisions that you have seen are no longer valid',
+  );
 }

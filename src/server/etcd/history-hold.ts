@@ -16,8 +16,8 @@ const UNREAD_MS = 300_000;
 
 export const HOLD_LOST = ownError(
   'UNAVAILABLE',
-  'the revision that was being read was compacted before the whole response was sent, ' +
-    'because of an outage, a pause or a full disk',
+  'the response was cut off, because its revision was compacted (deleted from the history) ' +
+    'during an outage, a pause or a full disk',
   'repeat the call',
 );
 

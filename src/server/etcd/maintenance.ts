@@ -52,8 +52,8 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
     if (action === AlarmAction.ACTIVATE) {
       throw ownError(
         'UNIMPLEMENTED',
-        'kvs raises and clears alarms itself, based on the free space',
         'a client cannot activate an alarm',
+        'kvs raises and clears alarms itself, based on the free space',
       );
     }
     const isListed = action === AlarmAction.GET && alarm !== AlarmType.CORRUPT;
@@ -83,8 +83,8 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
 
   downgrade: ownError(
     'UNIMPLEMENTED',
-    "kvs cannot downgrade its version of etcd's API",
-    'install another version of kvs instead',
+    "etcd's Downgrade call is not supported",
+    'to go back to an older version of kvs, see docs/upgrading.md',
   ),
 };
 

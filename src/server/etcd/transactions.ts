@@ -123,7 +123,7 @@ function comparisonOf({ key, rangeEnd, target, result, targetUnion }: Compare): 
   if (field === undefined || relation === undefined) {
     throw ownError(
       'INVALID_ARGUMENT',
-      'a comparison has an unknown target or result',
+      'a comparison in the transaction has an unknown `target` or `result`',
       'correct the comparison',
     );
   }
@@ -277,7 +277,11 @@ class Lists {
   private errorOf(error: unknown): EtcdError {
     if (this.writers.length === 0) return etcdErrorOf(error);
     const why = `the transaction took effect at revision ${this.revision}`;
-    return ownError('UNKNOWN', why, `its answer was not sent: ${etcdErrorOf(error).details}`);
+    return ownError(
+      'UNKNOWN',
+      why,
+      `only its answer could not be sent: ${etcdErrorOf(error).details}`,
+    );
   }
 }
 

@@ -97,7 +97,11 @@ export class GatewayCall implements StoreConnection {
     this.isCausal = space.mode === Mode.Causal;
     if (this.isCausal && this.key !== undefined) {
       const why = `namespace ${space.name} is causal, so it does not support idempotency keys`;
-      throw KvsError.ofCode(Code.Invalid, why, 'leave out client and client_sequence');
+      throw KvsError.ofCode(
+        Code.Invalid,
+        why,
+        'leave out the fields `client` and `client_sequence`',
+      );
     }
     return space.history === undefined
       ? new HashedStore(this, space)

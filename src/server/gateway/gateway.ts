@@ -85,7 +85,10 @@ export class Gateway {
       const mostMs = hasView ? Math.min(timeoutMs, NAMESPACE_MS) : timeoutMs;
       if (clock.now() + LOOK_MS - beganMs < mostMs) continue;
       if (!hasView) {
-        throw KvsError.ofCode(Code.Unavailable, 'this server waits for the cluster to be founded');
+        throw KvsError.ofCode(
+          Code.Unavailable,
+          'this server is waiting for the view leader to set up the cluster',
+        );
       }
       const isTenant = !seesAll(this.view!.users, ownerOf(sender));
       const error = unknownNamespace(name, isTenant);

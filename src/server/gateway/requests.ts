@@ -29,7 +29,8 @@ export function invalid(why: string, hint?: string): KvsError {
 /** Returns the gRPC error of a call that has thrown. */
 export function serviceErrorOf(error: unknown): Partial<ServiceError> {
   if (!(error instanceof KvsError)) {
-    return { code: status.INTERNAL, details: `the request cannot be carried out: ${error}` };
+    const details = `the request failed with an internal error of the server: ${error}`;
+    return { code: status.INTERNAL, details };
   }
   const { code, message, hint } = error;
   return refusalError(STATUSES.get(code) ?? status.INTERNAL, code, `${message}; ${hint}`);
@@ -40,8 +41,8 @@ export function keyRangeOf(range: Range | undefined): KeyRange {
     range === undefined ? [] : [range.prefix, range.start, range.end, range.key].map(toBinary);
   if ([prefix, start + end, key].filter((form) => form !== '').length > 1) {
     throw invalid(
-      'a range must have only one of: a prefix, a start and an end, or a key',
-      'name one of these',
+      'the range is given in more than one way',
+      'set only one of: `prefix`, `start` and `end`, or `key`',
     );
   }
   if (key !== '') return only(key);
@@ -54,9 +55,11 @@ export function conditionsOf(request: { condition: number; ifVersion: number }):
   if (condition === ConditionKind.IfVersion) return { ifVersion };
   if (condition > ConditionKind.IfVersion)
     throw invalid(
-      `the field \`condition\` is ${condition}, which only the gRPC method Exchange accepts`,
+      `the field \`condition\` is ${condition}, which this gRPC method does not support`,
+      'use CONDITION_KIND_IF_ABSENT, CONDITION_KIND_IF_VERSION or no condition',
     );
-  if (ifVersion > 0) throw invalid('if_version requires the condition CONDITION_KIND_IF_VERSION');
+  if (ifVersion > 0)
+    throw invalid('`if_version` is set, but `condition` is not CONDITION_KIND_IF_VERSION');
   return { ifAbsent: condition === ConditionKind.IfAbsent };
 }
 

@@ -84,7 +84,7 @@ const METHODS: {
 
   expire: async (store, { key, ttlMs, persist }) => {
     if (persist === ttlMs > 0)
-      throw invalid('an expire request needs either ttl_ms above 0, or persist');
+      throw invalid('an expire request must set exactly one of `ttl_ms` (above 0) and `persist`');
     return { found: await store.expire(toBinary(key), ttlMs, NO_OPTIONS) };
   },
 
@@ -92,7 +92,7 @@ const METHODS: {
     const keys = keyRangeOf(range);
     if (all !== (keys.start + keys.end === '')) {
       throw invalid(
-        'a clear request needs either a range with a bound, or `all` to delete all keys',
+        'a clear request must set exactly one of `range` (not empty) and `all` (deletes all keys)',
       );
     }
     let deleted = 0;
@@ -157,7 +157,7 @@ function timeLeftFor(call: UnaryRequest): number {
 
 function inSession(store: Store, token: string): Store {
   if (store.kind === 'causal') return new SessionStore(store as HashedStore, token);
-  const why = `namespace ${store.space.name} is ${store.kind}: it needs no session`;
+  const why = `namespace ${store.space.name} is ${store.kind}, but only causal ones have sessions`;
   throw invalid(why, 'leave out the field `session`');
 }
 

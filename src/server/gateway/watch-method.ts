@@ -54,11 +54,15 @@ async function stream(connection: GatewayCall, call: WatchCall): Promise<void> {
   const end = new AbortController();
   const { signal } = end;
   for (const event of ['cancelled', 'error']) call.on(event, () => end.abort());
-  if (snapshot && token !== '') throw invalid('a watch cannot have both a snapshot and a token');
+  if (snapshot && token !== '')
+    throw invalid(
+      'the watch request sets both `snapshot` and `token`',
+      'set `snapshot` to begin with the current keys, or `token` to resume a watch',
+    );
   const space = await connection.views.awaited(namespace, call.sender, connection.timeoutMs);
   const store = connection.storeOf(space);
   if (store.kind === 'causal') {
-    const why = `namespace ${space.name} is causal: its writes have no committed order`;
+    const why = `namespace ${space.name} is causal, so it cannot be watched`;
     throw invalid(why, 'watch a hashed or an ordered namespace');
   }
   const batches = store.watch(keyRangeOf(range), {

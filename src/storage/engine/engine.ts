@@ -103,14 +103,14 @@ export interface EnginePorts {
 const DRAIN_DELAY_MS = sized('layerMs', 30_000);
 const DRAIN_BYTES = sized('layer', 8 * 1024 * 1024);
 /**
- * Writing the buffer to LevelDB normally pauses to leave time for clients. It stops pausing once
- * this many new bytes are buffered.
+ * While a write buffer is written to LevelDB, the work pauses regularly to leave time for clients.
+ * The pauses stop once the next buffer has grown to this many bytes.
  */
 const BEHIND_BYTES = (3 / 8) * DRAIN_BYTES;
 
 /**
- * A scan's first attempt copies this many tombstones from the write buffers for each record that it
- * is to return.
+ * A scan copies the buffered writes that it needs, including tombstones (deleted keys). Its first
+ * attempt copies at most this many tombstones for each requested record.
  */
 const DELETES_PER_RECORD = 16;
 /**
@@ -119,24 +119,24 @@ const DELETES_PER_RECORD = 16;
  */
 const MANY_DELETES = sized('layerDeletes', 4096);
 /**
- * Fraction of a bulk scan's page that may come from the write buffers; the page is shorter if they
- * have more. They hold few of all records, so copying a whole page from them would mostly be
- * wasted.
+ * A bulk scan copies at most this fraction of a page from the write buffers, and returns a shorter
+ * page if that is not enough. Most records are in LevelDB, so copying a whole page from the buffers
+ * would usually be wasted work.
  */
 const BULK_FROM_LAYERS = 1 / 8;
 
 const TABLE_BYTES = sized('table', 4 * 1024 * 1024);
 const BLOCK_BYTES = sized('block', 4096);
 /**
- * LevelDB's level 1 may grow to this many times the memtable's size, which is what one compaction
- * of level 0 adds.
+ * Size limit of LevelDB's level 1, as a multiple of the memtable's size. One compaction of level 0
+ * moves this much data into level 1.
  */
 const FIRST_LEVEL_BUFFERS = 4;
 
 /**
- * Level 0 tables above which writes are throttled. At 12, LevelDB stalls all writes. In a large
- * engine that lasts many seconds, because the lower levels are compacted first. LevelDB's own delay
- * of 1 ms is too short for our batches.
+ * The server slows down writes when LevelDB has more tables than this in level 0. At 12 tables
+ * LevelDB would block all writes, for many seconds in a large database. LevelDB's own slowdown, 1
+ * ms per batch, is too weak for our large batches.
  */
 const USUAL_NEW_TABLES = 8;
 
@@ -162,7 +162,7 @@ interface Waiter {
   readonly reject: (error: Error) => void;
 }
 
-/** Size and version of a record in LevelDB that a write replaces. It may be damaged. */
+/** Size and version of the old record in LevelDB that a write replaces. */
 interface Below {
   /** Bytes of key and value; null if there is no record. */
   readonly size: number | null;
@@ -172,10 +172,10 @@ interface Below {
 const NOTHING: Below = { size: null, version: 0 };
 
 /**
- * The records of all buckets, in LevelDB behind a write buffer. Writes go into a *layer* in memory
- * and are visible at once. One layer at a time is *drained* to LevelDB, in flushed batches. Each
- * flush covers only LevelDB's current write-ahead file, so a checkpoint can trust older files only
- * because every batch in them was flushed, too.
+ * Stores the records of all buckets in LevelDB, behind a write buffer. Writes go into a buffer in
+ * memory, called a *layer*, and are visible at once. One layer at a time is written (*drained*) to
+ * LevelDB, in batches. Every batch is flushed to the disk, because a later flush covers only
+ * LevelDB's current log file, and would not make batches in its older files durable.
  */
 export class Engine implements StateStore {
   readonly housekeeping: Housekeeping;
@@ -198,8 +198,8 @@ export class Engine implements StateStore {
   /** Total number of rows in the write buffers handed to LevelDB so far. */
   private rowsTaken = 0;
   /**
-   * Number of rows at which the write buffer goes to LevelDB early, to bound the lookups of a
-   * replay after a crash. `space` updates it.
+   * A write buffer with this many rows is written to LevelDB early. That limits the disk reads of a
+   * restart after a crash, which must look up each row that was only buffered. `space` updates it.
    */
   private mostRows = Infinity;
   /** End of the write-ahead log when the current write buffer was created. */
@@ -216,7 +216,8 @@ export class Engine implements StateStore {
     (): BucketCounts | undefined => undefined,
   );
   /**
-   * Cache of `editionsOf`, by a log's list of buckets. It is reset when a write buffer goes to
+   * Cached results of `editionsOf`: for a list of buckets, the edition of each, a number in its
+   * LevelDB keys that changes when the bucket is cleared. Reset when a write buffer goes to
    * LevelDB, or a bucket is cleared.
    */
   private editions = new WeakMap<readonly BucketId[], State['editions']>();
@@ -231,13 +232,13 @@ export class Engine implements StateStore {
    */
   private readonly digests = new Set<Digest>();
   /**
-   * The longest time for which a digest had held its LevelDB snapshot when the last one
-   * finished, ms.
+   * The longest time for which a scan in `digests` has held its LevelDB snapshot, ms. Updated
+   * whenever such a scan finishes.
    */
   private endedDigestMs = 0;
   private failure: StorageError | null = null;
 
-  /** The state of the last checkpoint, apart from the records. */
+  /** What the last checkpoint stored besides records: the replicas' states and the view. */
   readonly saved: Checkpoint;
   private readonly shared: SharedReads;
 
@@ -419,8 +420,8 @@ export class Engine implements StateStore {
     }
     const grown = memory.append(place, key, value, version);
     if (grown !== place) {
-      // The row has moved to a larger allocation. All of it counts as buffered, because the block
-      // of history that it holds may never be filled.
+      // The row has moved to a larger allocation. The whole allocation counts as buffered,
+      // including its spare space, because later appends may never fill that space.
       active.bytes += memory.memoryOf(grown);
       active.appendedBytes += memory.memoryOf(grown);
     }
@@ -516,8 +517,9 @@ export class Engine implements StateStore {
     if (sorted !== null) await sorted;
     const part = isBulk ? BULK_FROM_LAYERS : 1;
     const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
-    // Bulk scans without values (counts, and searches for expired keys) take turns on the event
-    // loop. Copies to other servers need not, as they have their own rate limit.
+    // Bulk scans without values (counts, and searches for expired keys) queue for turns of the
+    // event loop, so that they do not delay clients. Scans that copy data to other servers skip
+    // that queue, because they have their own rate limit.
     const turn = isBulk && isHead ? this.turns.next : undefined;
     const source = isBulk && !isHead ? {} : { shared: this.shared };
     // Copies only a few tombstones from the write buffers at first, and more on each retry.
@@ -527,21 +529,22 @@ export class Engine implements StateStore {
       const merge = this.merge(copied, deletes, source);
       const page = await pageOf(merge, request, turn);
       if (page.records.length > 0 || !page.more) return page;
-      // Writes a buffer with many tombstones to LevelDB now, because scans skip them many times
-      // faster there.
+      // If the write buffer has many tombstones, writes it to LevelDB now, where scans skip
+      // tombstones much faster.
       if (merge.isCut && deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
       if (page.passed !== undefined && (!merge.isCut || deletes >= MANY_DELETES)) return page;
     }
   }
 
   /**
-   * Sorts the buffered writes of these buckets in short slices. A `scan` would sort them at once,
-   * which can block for seconds. Returns null if there are too few to matter.
+   * Sorts the buffered writes of these buckets over several turns of the event loop. Otherwise
+   * `scan` would sort them in one step, which can block for seconds. Returns null if so few writes
+   * are unsorted that `scan` can do it.
    */
   sortForScan(buckets: readonly BucketId[]): Promise<void> | null {
     const rows = this.draining.unordered(buckets) + this.active.unordered(buckets);
-    // Writes may arrive faster than they are sorted, so sorting stops after twice the slices that
-    // the present rows need.
+    // Allows twice as many turns as the unsorted rows need now. Without a limit, sorting might
+    // never end, because new writes can arrive faster than they are sorted.
     return rows > SORTED_AT_ONCE ? this.sort(buckets, (2 * rows) / SORTED_AT_ONCE) : null;
   }
 
@@ -555,8 +558,8 @@ export class Engine implements StateStore {
   }
 
   /**
-   * Adds the current state of these buckets, plus `writes`, to the named snapshot, for a limited
-   * time. A repeated call is ignored.
+   * Saves the current records of these buckets, with `writes` applied on top, under the name
+   * `snapshot`, so that `scanKept` can read them for a limited time. A repeated call is ignored.
    */
   keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[] = []): void {
     if (this.snapshots.has(snapshot, buckets[0]!)) return;
@@ -714,8 +717,9 @@ export class Engine implements StateStore {
   }
 
   /**
-   * Stores the write-ahead log's current end with the next rows, so that a start with a shorter log
-   * fails. These rows belong to an unfinished copy, which such a log would show as complete.
+   * Makes the next batch record the current end of the write-ahead log in LevelDB, so that the
+   * server refuses to start with a shorter log. Call when a copy from another server begins: a
+   * shorter log would lack that event, and the partly copied buckets would seem complete.
    */
   pinLogEnd(): void {
     this.stored.needsLogEnd = true;
@@ -762,8 +766,9 @@ export class Engine implements StateStore {
   }
 
   /**
-   * Frees the space of deleted and replaced records until `isDone`. Returns false if the engine had
-   * too little space to work in. `isThorough`: also rewrites tables that no newer rows overlap.
+   * Frees the disk space of deleted and replaced records, and stops early once `isDone` returns
+   * true. Returns false if the disk had too little free space for that work. With `isThorough`, it
+   * also rewrites LevelDB tables whose key ranges have had no newer writes.
    */
   async compact(isDone: () => boolean, isThorough: boolean): Promise<boolean> {
     try {
@@ -802,8 +807,9 @@ export class Engine implements StateStore {
   }
 
   /**
-   * Starts or schedules writing the buffer to LevelDB. Waiting makes batches larger, which is
-   * cheaper, because each also stores the buckets' counts.
+   * Writes the buffer to LevelDB: at once if that is urgent, otherwise after a delay. The delay
+   * gives fewer and larger batches, which is cheaper, because every batch also stores the record
+   * counts of its buckets.
    */
   private startDrain(): void {
     if (this.writing || this.failure !== null) return;
@@ -875,8 +881,8 @@ export class Engine implements StateStore {
   private fail(cause: Error): StorageError {
     if (this.failure !== null) return this.failure;
     const message =
-      `Writing the storage engine failed: ${cause.message}. What was acknowledged is in the ` +
-      `log. ${remedyFor(cause)}`;
+      `Writing the storage engine failed: ${cause.message}. All acknowledged writes are safe ` +
+      `in the write-ahead log. ${remedyFor(cause)}`;
     this.failure = new StorageError('FAILED', message, { cause });
     for (const waiter of this.waiting) waiter.reject(this.failure);
     this.waiting = [];

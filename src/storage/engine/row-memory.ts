@@ -14,8 +14,8 @@ import { BUCKETS } from './rows.js';
 /** Rows are allocated in units (cells) of this size. */
 const CELL_BYTES = 8;
 /**
- * A row's address (its place) has the index of its first cell in this many low bits, and its memory
- * segment in the high bits.
+ * Number of low bits in a row's address (`RowPlace`) that hold the index of the row's first cell.
+ * The high bits hold the number of its memory segment.
  */
 const CELL_BITS = 23;
 const SEGMENT_CELLS = 2 ** CELL_BITS;
@@ -23,8 +23,9 @@ const SEGMENT_CELLS = 2 ** CELL_BITS;
 export const MOST_ROW_BYTES = 2 ** 31 * CELL_BYTES;
 
 /**
- * Offsets of the 32-bit words of a row's header, which the version, the key and the value follow. A
- * free run of cells also starts with its length in cells.
+ * A row consists of a header of 32-bit words, the version, the key and the value. These constants
+ * are the indexes of the header words. Word `CELLS` holds the row's size in cells; a gap of free
+ * cells stores its size in the same place.
  */
 const CELLS = 0;
 const HASH = 1;
@@ -51,7 +52,7 @@ const WRITTEN = 1 << 26;
 /** Flag: the row was moved to a larger allocation, whose address is in the header word `STORED`. */
 const MOVED = 1 << 27;
 
-/** Capacities to which `append` grows a value, in bytes. */
+/** The sizes, in bytes, that are allocated in turn for a value that `append` makes longer. */
 const GROWN_BYTES = [512, 4096, BLOCK_BYTES + 1024];
 
 const NO_BYTES = Buffer.alloc(0);
@@ -59,18 +60,24 @@ const NO_BYTES = Buffer.alloc(0);
 const LEAST_CELLS = 32;
 /** Number of hash tables; a power of two. */
 const TABLES = 64;
-/** One allocation skips at most this many recently used rows before it evicts them, too. */
+/**
+ * When one allocation evicts rows to make space, it spares at most this many recently used rows.
+ * After that it evicts recently used rows, too.
+ */
 const MOST_SPARED = 32;
 /**
- * Below the memory limit, the eviction sweep starts a new round instead of growing the memory if
- * its last round allocated this fraction of the memory.
+ * Decides between reusing and growing the memory while it is below its limit. If the last round of
+ * the eviction sweep found space for at least this fraction of the memory, another round begins.
+ * Otherwise the memory grows.
  */
 const ROUND_PART = 1 / 4;
-/** Below the limit, the memory grows by this fraction at a time, and by at least these bytes. */
+/**
+ * Until it reaches its limit, the memory grows in steps of `part` of its size, at least `bytes`.
+ */
 const STEP = { part: 1 / 16, bytes: 4 * 1024 * 1024 } as const;
 /**
- * Below the memory limit, one allocation searches at most this many rows for free space, divided
- * among the segments.
+ * While the memory may still grow, one allocation visits at most this many rows in search of free
+ * space. Each segment gets an equal share of these visits.
  */
 const MOST_VISITED = 2 ** 18;
 
@@ -116,13 +123,13 @@ class Segment {
 
 /**
  * A cache of rows outside the JavaScript heap, where they cost no garbage collection. It holds
- * recently used rows, and all dirty rows, which the engine lacks. A row always has the result of
- * the newest write.
+ * recently used rows, and all dirty rows (those not written to LevelDB yet). A cached row always
+ * has the key's newest value.
  *
  * Space for new rows is found with the clock algorithm (Corbató, 1969): a hand sweeps the memory
- * and evicts rows, except dirty ones and those used since its last round. Below the limit it evicts
- * only rows without a record. The memory grows only if that frees too little, so its size follows
- * the peak number of rows.
+ * and evicts rows, except dirty ones and those used since its last round. While the memory is below
+ * its limit, only rows of deleted or absent keys are evicted. The memory grows only if that frees
+ * too little, so its size follows the peak number of rows.
  */
 export class RowMemory {
   private readonly segments: Segment[] = [];
@@ -158,8 +165,9 @@ export class RowMemory {
    */
   private readonly missing = new Uint8Array(BUCKETS);
   /**
-   * One bit for the hash of each record that was ever evicted (a Bloom filter), so that a bulk load
-   * or a move does not search the engine for each new key. A full filter is slower, but correct.
+   * A Bloom filter of the keys whose records were ever evicted. It shows that a new key is not in
+   * LevelDB, which saves a disk read for each key of a bulk load. If the filter fills up, it only
+   * saves fewer reads.
    */
   private readonly evicted: Uint8Array;
   /**
@@ -169,7 +177,9 @@ export class RowMemory {
   private needed: readonly { readonly key: Key }[] = [];
   private readonly hashes = new Int32Array(PREFETCHED);
   private next = PREFETCHED;
-  /** The last hashed key that was not prefetched, because a write needs its hash several times. */
+  /**
+   * The key that `hashOf` hashed last. Its hash is cached, because a write needs it several times.
+   */
   private lastKey: Key | null = null;
   private lastHash = 0;
   /**
@@ -255,8 +265,8 @@ export class RowMemory {
     const next = this.add(bucket, key, value, version, stored, spareBytes);
     this.tableOf(words[word + HASH]!).remove(words[word + HASH]!, place);
     words[word + STORED] = next;
-    // Copies the write flag and time, so that `list` does not add the row to the write buffer a
-    // second time.
+    // The new row inherits the old row's `WRITTEN` flag and write time, so that a row that is
+    // already in the write buffer is not added to it a second time.
     const moved = this.segments[next >>> CELL_BITS]!.words;
     moved[wordOf(next)]! |= isWritten;
     moved[wordOf(next) + CHANGED] = changed;
@@ -320,8 +330,8 @@ export class RowMemory {
     this.moment += 1;
     this.cleared[bucket] = this.moment;
     this.missing[bucket] = Missing.None;
-    // Forces another round of the eviction sweep, which reclaims these rows before the memory
-    // grows.
+    // Makes the eviction sweep run another round before the memory grows, so that the space of the
+    // invalidated rows is reused.
     this.roundBytes = this.bytes;
   }
 
@@ -334,7 +344,8 @@ export class RowMemory {
   }
 
   /**
-   * Notes that LevelDB has records of the bucket that are not in memory, so a miss must look there.
+   * Notes that LevelDB has records of this bucket that are not in memory, so a key that is not
+   * found in memory must be looked up in LevelDB.
    */
   lacks(bucket: BucketId): void {
     this.missing[bucket] = Missing.Any;
@@ -576,7 +587,10 @@ export class RowMemory {
     }
   }
 
-  /** Evicts a row. Returns false if it is dirty, or if it has a record and memory is not full. */
+  /**
+   * Tries to evict a row. Returns false if the row must stay: it is not in LevelDB yet, or it holds
+   * a value and the memory is below its limit.
+   */
   private evict(place: RowPlace, head: number, isFull: boolean): boolean {
     if ((head & WRITTEN) !== 0 && this.wordAt(place, CHANGED) >= this.storedBefore) return false;
     if ((head & MOVED) !== 0) return true;
@@ -593,8 +607,9 @@ export class RowMemory {
   }
 
   /**
-   * Moves the eviction sweep to the next segment. After the last one, adds memory if the round
-   * freed too little; at the memory limit, only if it freed nothing usable.
+   * Moves the eviction sweep to the next segment. After the last segment, the sweep starts over or
+   * the memory grows. Below its limit, the memory grows if the round found little space
+   * (`ROUND_PART`). At its limit, it grows only if a whole round found no space for the new row.
    */
   private nextSegment(cells: number, passed: number): void {
     this.segment += 1;
@@ -608,8 +623,8 @@ export class RowMemory {
   }
 
   /**
-   * Adds at least `least` free cells, where the next allocation starts. Beyond the memory limit,
-   * each call doubles the memory.
+   * Grows the memory by at least `least` cells, and moves the eviction sweep there, so that the
+   * next allocation uses them. Beyond the memory limit, each call doubles the memory.
    */
   private grow(least: number): void {
     const { segments, bytes, limitBytes } = this;
@@ -644,9 +659,8 @@ function* writesIn({ cells, words, versions, bytes }: Segment): Iterable<KeptWri
 }
 
 /**
- * Returns the bytes to allocate for a value that grows to `length`. The steps are large, because
- * each move of a row copies it and evicts others: it moves at most twice until it holds a full
- * block of history.
+ * Returns the bytes to allocate for a value that grows to `length` bytes. The sizes rise in large
+ * steps, because each reallocation copies the row and may evict other rows.
  */
 function capacityFor(length: number): number {
   return GROWN_BYTES.find((bytes) => bytes >= length) ?? Math.ceil(length * 1.25);

@@ -123,8 +123,8 @@ export class TableScrub {
     // If this write fails too, the next start finds the table, unless a compaction has replaced it.
     await this.mark.noteDamagedTable().catch(() => undefined);
     return damaged(
-      `The storage engine in ${this.directory} has lost a part of ${name}. With \`kvs-server ` +
-        '--if-damaged salvage`, the rest can be backed up if there is no other copy.',
+      `The storage engine in ${this.directory} has lost a part of ${name}. If there is no other ` +
+        'copy, start with `kvs-server --if-damaged salvage` to back up the remaining data.',
     );
   }
 }

@@ -28,20 +28,24 @@ import { ValueDirectory } from './value-directory.js';
 import { entriesIn, isIntactEntry, NewEntries, valueIn } from './value-entries.js';
 
 /**
- * Tolerated garbage, as a fraction of the live bytes. A smaller fraction costs more copying: with
- * 0.8 and overwrites in random order, 0.35 bytes are copied for each written one.
+ * Garbage that the value files may hold, as a fraction of their live bytes: usually, when the disk
+ * is short of space, and after `compact`. Less garbage costs more copying: at 0.8, with random
+ * overwrites, garbage collection copies 0.35 bytes for each byte written.
  */
 const GARBAGE = { usual: 0.8, whenShort: 1 / 16, compacted: 1 / 128 } as const;
-/** Additional tolerated garbage, as a fraction of the size of a complete file. */
+/**
+ * Garbage that is tolerated on top of `GARBAGE`, as a fraction of the size of one full value file.
+ */
 const SLACK = 1 / 8;
 /**
- * Garbage collection runs only if it leaves free disk space for this many value files, which the
- * write-ahead log and LevelDB need.
+ * Garbage collection runs only if the disk keeps free space of this many times a value file's size,
+ * as a reserve for the write-ahead log and LevelDB.
  */
 const RESERVE_FILES = 4;
 /**
- * A reader, such as a scan, counts as long-running once this many value files have become garbage
- * since it started. Garbage collection skips the files that it keeps open.
+ * A reader, such as a scan, counts as long-running once it delays the deletion of this many value
+ * files. Garbage collection then skips the files that the reader may need, because they could not
+ * be deleted anyway.
  */
 const MOST_UNLINKED = 4;
 /**
@@ -67,7 +71,7 @@ interface FileUse {
   savedBytes: number;
 }
 
-/** Changes of rows that become durable in one step. */
+/** A LevelDB batch and its large values, which become durable together. */
 export interface ValueChanges {
   readonly batch: DatabaseBatch;
   /** New large values. They are appended to a value file, and the batch gets links to them. */
@@ -122,8 +126,8 @@ export class ValueFiles {
   private readonly readers = new Map<number, number>();
   private lastReader = 0;
   /**
-   * The newest reader that was open when a file became garbage. Later readers delay the deletion of
-   * no file.
+   * Id of the newest reader at the time when a file was last scheduled for deletion. Readers with
+   * higher ids began later, so no pending deletion waits for them.
    */
   private lastKeeper = 0;
   /** Resolves when the last queued batch or collection has finished. */
@@ -172,9 +176,10 @@ export class ValueFiles {
   }
 
   /**
-   * Returns the record that a LevelDB row contains, or links to in a value file. With `isHead`,
-   * only the start of a large value is returned, which the link has, so the file is not read.
-   * `fetched`: the result of `fetch`, if any. Throws DamagedBucket.
+   * Decodes a LevelDB row into a record, and reads the value from its value file if the row has
+   * only a link. With `isHead`, returns only the first bytes of such a value, which are stored in
+   * the link, so no file is read. `fetched`: the value's bytes, if `fetch` has already read them.
+   * Throws DamagedBucket.
    */
   readonly decode = (
     rowKey: Buffer,
@@ -254,8 +259,9 @@ export class ValueFiles {
   }
 
   /**
-   * Removes garbage now, and from now on after each write. Call it only once LevelDB is known to
-   * match the write-ahead log: if LevelDB were missing, all files would look like garbage.
+   * Starts garbage collection, which from now on also runs after each write. Call only after the
+   * startup check that LevelDB matches the write-ahead log: if LevelDB's data were lost, all value
+   * files would look like garbage, and be deleted.
    */
   async collect(): Promise<void> {
     if (this.state === 'opened') this.state = 'collects';
@@ -441,9 +447,9 @@ export class ValueFiles {
   }
 
   /**
-   * Returns the number of the newest file that long-running readers keep open. Collecting files up
-   * to it would free nothing. Short readers do not count, because a busy server always has one, and
-   * it may need every file.
+   * Returns the number of the newest file that a long-running reader may still need; 0 if there is
+   * none. Garbage collection skips files up to that number, because they could not be deleted yet.
+   * Short readers are ignored: a busy server always has one, so nothing would ever be collected.
    */
   private lastSpared(): number {
     const { lastReader = 0 } = Array.from(this.unlinked.values()).at(-MOST_UNLINKED) ?? {};
@@ -469,8 +475,9 @@ export class ValueFiles {
     }
     const left = changed.get(number) ?? use;
     if (left !== undefined && left.liveBytes !== 0) {
-      // The accounting shows live bytes that were not found. If the file is intact, the links to
-      // them are damaged or lost, so it can still be deleted.
+      // The file's count of live bytes is above 0 although all values with a link were copied. If
+      // the file is intact, the links to the other values were damaged or lost. Nothing can read
+      // those values, so the file may be deleted.
       const { offset = 0, bytes: last } = entries.at(-1) ?? {};
       const isWhole = offset + (last?.length ?? 0) === left.bytes;
       if (isWhole && entries.every(({ bytes }) => isIntactEntry(bytes))) {

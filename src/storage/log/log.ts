@@ -70,13 +70,13 @@ const LONE_BYTES = 1024;
  */
 const QUICK_MS = 1;
 /**
- * For each ms that a synchronous write takes beyond `QUICK_MS`, writes use the thread pool for this
- * many ms.
+ * Penalty for a slow synchronous write: for each ms that it took beyond `QUICK_MS`, later writes
+ * use the thread pool for this many ms.
  */
 const POOL_FACTOR = 20;
 /**
- * After a fast period, synchronous writes may exceed `QUICK_MS` by this much in total, ms, because
- * even fast disks are slow at times.
+ * Total time, in ms, by which synchronous writes may exceed `QUICK_MS` before writes switch to the
+ * thread pool, because even fast disks are slow at times. The allowance refills over time.
  */
 const TOLERATED_MS = 20;
 
@@ -114,8 +114,8 @@ export class Log {
   private writes = 0;
   private readonly preallocation: Preallocation;
   /**
-   * Resolves when the older part of the log, which the start has skipped, is indexed. Null until a
-   * catch-up needs that part.
+   * Resolves when the records before `indexedFrom`, which startup did not read, are indexed. Null
+   * until another server needs them to catch up.
    */
   private older: Promise<void> | null = null;
 
@@ -135,8 +135,9 @@ export class Log {
   }
 
   /**
-   * Opens the log and truncates a torn tail; the rest is durable. Throws StorageError. This server
-   * needs the log from `from` on. Retained records before it are indexed on the first request.
+   * Opens the log, and cuts off a last write that a crash left incomplete. Throws StorageError.
+   * Only the records from position `from` on, which this server must replay, are indexed now. Older
+   * ones are indexed when another server first needs them.
    */
   static async open(
     directory: string,
@@ -208,9 +209,9 @@ export class Log {
   }
 
   /**
-   * Reads durable entries of a replicated log from `from` on, about `limitBytes` and at least one
-   * if there is one. Empty if none is durable yet; null if they are no longer retained. `isFormer`:
-   * the replicated log was dropped, split or merged.
+   * Reads the durable entries of a replicated log, starting at sequence number `from`, up to about
+   * `limitBytes` but at least one entry. Returns [] if none is durable yet, and null if they were
+   * already deleted. `isFormer`: true if that replicated log has been dropped, split or merged.
    */
   async readEntries(
     log: LogId,
@@ -283,8 +284,8 @@ export class Log {
   }
 
   /**
-   * Deletes the segments that end before `position`. Unless the disk is short of space, keeps at
-   * least the last `retainBytes` and `wantedBytes` of the log.
+   * Deletes the segments that end before `position`. Unless the disk is short of space, keeps the
+   * newest `retainBytes` or `wantedBytes` of the log, whichever is more.
    */
   async truncateBefore(position: number, wantedBytes = 0): Promise<void> {
     const retained = this.isShort ? 0 : Math.max(wantedBytes, this.settings.retainBytes);
@@ -378,8 +379,9 @@ export class Log {
   }
 
   /**
-   * Writes a small group synchronously, because the round trip through the thread pool takes as
-   * long as the disk does. Returns false if the group is large, or if the disk was slow recently.
+   * Writes a small group commit synchronously, because using the thread pool would about double its
+   * latency. Returns false if the caller must write it: the group is large, or the disk was slow
+   * recently.
    */
   private writeLone(group: Buffer, offset: number): boolean {
     const { file } = this.last;
@@ -427,7 +429,7 @@ export class Log {
     const outcome =
       systemCode(cause) === 'ENOENT'
         ? 'Files were removed while they were in use. Stop a store before you remove its files.'
-        : `What was acknowledged is kept. ${remedyFor(cause)}`;
+        : `All acknowledged writes are kept. ${remedyFor(cause)}`;
     const message = `Writing ${this.last.path} failed: ${cause.message}. ${outcome}`;
     this.ports.onFatal(new StorageError('FAILED', message, { cause }));
   }

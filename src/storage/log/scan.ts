@@ -158,7 +158,7 @@ async function findEnd(
   if (segment.end === start) segment.end = await writtenUpTo(segment, start);
   if (next === undefined) await settleTail(segment);
   else if (segment.end !== next.base) {
-    const what = 'a record is not valid, and later segments follow';
+    const what = 'a record is not valid, and later log files follow';
     throw damagedLog(segment.path, offsetIn(segment, segment.end), what);
   }
 }
@@ -197,9 +197,9 @@ export async function scanOlder(
 function checkOrder(segment: Segment, number: number, previous: Segment | undefined): void {
   if (previous === undefined) return;
   const { path, salt } = segment;
-  if (previous.salt !== salt) throw damagedLog(path, 0, 'it belongs to another log');
+  if (previous.salt !== salt) throw damagedLog(path, 0, 'the file belongs to another log');
   if (previous.number + 1 !== number) {
-    throw damagedLog(path, 0, `segment ${previous.number + 1}, before it, is missing`);
+    throw damagedLog(path, 0, `an earlier log file (number ${previous.number + 1}) is missing`);
   }
 }
 

@@ -41,8 +41,8 @@ const START_MS = 1_700_000_000_000;
 /** Maximum skew between two wall clocks without a fault. Each run draws one of these values. */
 const SKEWS_MS = [2, 2, 2000];
 /**
- * Causal operations whose session clock is this far ahead, ms, are not counted, because a server
- * may rightly refuse them: see docs/limits.md.
+ * A causal operation does not count towards the run's coverage if its session's timestamp is this
+ * far in the future, ms, because a server may rightly refuse it: see docs/limits.md.
  */
 const FAR_AHEAD_MS = 12 * 3_600_000;
 
@@ -95,7 +95,7 @@ export class Host {
     this.keepRegistered(this.life);
   }
 
-  /** Crashes the machine. The last `lost` log records are lost although they were durable. */
+  /** Crashes the machine. `lost`: number of flushed log records that a faulty disk loses, too. */
   crash(lost = 0): void {
     if (!this.up) return;
     this.life += 1;
@@ -129,8 +129,8 @@ export class Host {
   }
 
   /**
-   * True if the server has a current view, and has compared each of its logs with other replicas
-   * since it started.
+   * True if, since its start, the server has received a current view, and has checked with other
+   * replicas that none of its logs lost entries.
    */
   get isVerified(): boolean {
     if (this.process?.machine.isKnown !== true) return false;
@@ -189,8 +189,8 @@ export class Host {
   }
 
   /**
-   * If no active view leader was reachable for a while, reports that to the standbys, as a real
-   * server's `LeaderFinder` does.
+   * Reports to the standby view leaders when this server has not reached an active one for half of
+   * `downAfterMs`, as a real server's `LeaderFinder` does.
    */
   private seek(): void {
     const { leaders, network, clock, settings } = this.world;
@@ -257,8 +257,9 @@ export class Host {
     }
     this.disk.ordinal = answer.ordinal;
     this.world.nodes.set(answer.ordinal, this.node);
-    // Also maps earlier servers with this address to this machine, because clients connect by
-    // address. Such a server may have lost its disk before it learned its number (ordinal).
+    // Also maps the server numbers that earlier servers had at this address to this machine,
+    // because clients connect by address. The map may lack such a number, if that server lost its
+    // disk before its registration was answered.
     for (const { ordinal, address } of answer.view.members.values()) {
       if (address === addressOf(this.node)) this.world.nodes.set(ordinal, this.node);
     }
@@ -289,8 +290,8 @@ export class World implements ServerWorld, LeaderWorld {
   users: Users | null = null;
   refusedRegistrations = 0;
   /**
-   * True once an operator has cancelled a rebalance, which may leave a log's replicas in one
-   * failure domain.
+   * True once the simulated operator has cancelled a rebalance. Replicas of a log may then share a
+   * failure domain, such as a zone.
    */
   wasCancelled = false;
   /** True once a disk was full. */
@@ -303,7 +304,9 @@ export class World implements ServerWorld, LeaderWorld {
   shortChunks: number;
   /** Most records that a scan of a store returns at once. */
   pageRecords = 5;
-  /** True if no fault of this run can delay the expiry of a value by much. */
+  /**
+   * True if this run injects only faults that barely delay expiry, so values must expire on time.
+   */
   isPunctual = false;
   /** Maximum skew between two wall clocks in this run, without a fault, ms. */
   readonly skewMs: number;
@@ -330,8 +333,8 @@ export class World implements ServerWorld, LeaderWorld {
   /** Buckets with a damaged record. */
   readonly damaged = new Set<BucketId>();
   /**
-   * The buckets of each log that any stored view has had. Views that were never stored are left
-   * out, because their log ids may be used again.
+   * Maps each log id to its buckets, for all views that the view store has ever held. Views that
+   * were never stored are left out, because their log ids may be used again.
    */
   readonly bucketsOf = new Map<LogId, readonly BucketId[]>();
 
@@ -362,9 +365,9 @@ export class World implements ServerWorld, LeaderWorld {
   }
 
   /**
-   * Returns the step that a fault may apply to a wall clock, ms. A replica whose clock is more than
-   * `TIME_ERROR` behind may serve an expired causal value again, so in runs with such values the
-   * step goes forward instead.
+   * Returns how far a fault may move a wall clock, ms, when it wants to move it by `byMs`. If
+   * causal values expire in this run, a jump back by more than `TIME_ERROR` becomes a jump forward,
+   * because a replica with such a clock may rightly serve an expired value again.
    */
   allowedWallStep(byMs: number): number {
     if (byMs * STEPS >= -TIME_ERROR) return byMs;
@@ -373,7 +376,10 @@ export class World implements ServerWorld, LeaderWorld {
     return byMs;
   }
 
-  /** Creates a process's clocks. The machine's skew survives restarts; `wallErrorMs` adds to it. */
+  /**
+   * Creates the clocks of a process. A machine keeps its random wall-clock offset across restarts.
+   * `wallErrorMs` is a further offset, set by a fault.
+   */
   newClock(random: Prng, node: Node, wallErrorMs: number): ProcessClock {
     const { drift } = this.settings;
     const drawnMs = START_MS + random.between(-this.skewMs / 2, this.skewMs / 2);
@@ -393,8 +399,8 @@ export class World implements ServerWorld, LeaderWorld {
   }
 
   /**
-   * Removes a server from the cluster. Does nothing while another's disk has lost data, because
-   * this server may have the only copy.
+   * Removes a server from the cluster. Does nothing while any server is still recovering data that
+   * its disk lost (`suspect`), because the server to remove may have the only copy.
    */
   remove({ disk }: Host): void {
     if (this.suspect === null) this.leader.remove(disk.id);
@@ -483,18 +489,18 @@ export class World implements ServerWorld, LeaderWorld {
    * counted at another server.
    */
   private isCounted(from: Node, { snapshot, context }: Operation): boolean {
-    // Of the requests between servers, only the steps of a backup's snapshot count. The others are
-    // forwarded client operations, which the first server has counted.
+    // A request from another server counts only if it reads or manages a backup's snapshot. All
+    // others are forwarded client operations, which were counted at the first server.
     if (from < CLIENTS) return snapshot !== null;
     if (from === FORGER_NODE || from === HOSTILE_NODE) return false;
     return (context?.clock ?? 0) < (this.wallMs + FAR_AHEAD_MS) * STEPS;
   }
 
   /**
-   * Records a violation if a server's alarm about diverged replicas or a lost key is false. Nothing
-   * in the simulation makes replicas differ, or damages all copies of a record (D7). A key may be
-   * lost only while its intact copies are on servers that are down or out of sync. It must be back
-   * at the end of the run.
+   * Records a violation of D7 if a server falsely reports that replicas differ or that a key is
+   * lost. The simulation never makes replicas differ, and never damages all copies of a record. So
+   * the only valid alarm is about a lost key whose intact copies are all on servers that are down
+   * or out of sync.
    */
   onAlarm({ kind, bucket, sequence, detail, key = '' }: Alarm, view: View): void {
     if (kind !== 'differs' && kind !== 'lost') return;

@@ -93,7 +93,7 @@ test('a new server that cannot be reached is not registered, and says why', asyn
       `cannot connect to this server at ${relay.address} (connect ECONNREFUSED`,
     );
   });
-  expect(logOf(deaf)).toMatch(/not registered, trying again: .*--advertise/);
+  expect(logOf(deaf)).toMatch(/not registered with the view leader, trying again: .*--advertise/);
   expect((await cluster.status()).members).toHaveLength(2);
   await relay.listen();
   await added;

@@ -77,7 +77,7 @@ describe('kvs-client view change', () => {
     await cluster.settled(1);
     const lost = cluster.addServer(['--leader', cluster.servers[0]?.listen ?? '']);
     await expect(lost).rejects.toThrow(
-      /NOT_LEADER.*this is a server, not a view leader; name its view leader/,
+      /NOT_LEADER.*this is a server, not a view leader; use the view leader's address instead/,
     );
   });
 });

@@ -343,7 +343,7 @@ export class JsonCall implements StreamOwner, CallStream, ByteSource {
   /** Aborts the answer at once, after a fault of this program. */
   private fail(error: unknown): void {
     if (this.isOver) return;
-    const details = `the request cannot be carried out: ${String(error)}`;
+    const details = `the request failed with an internal error of the server: ${String(error)}`;
     const refusal = { code: status.INTERNAL, details };
     this.abort(refusal);
     this.conclude(decodeFields(statusBlock(refusal, false)));

@@ -85,7 +85,7 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
 function objectionTo(fields: HeaderFields, { acceptsHost }: JsonGatewayOptions): string {
   // Browsers send the field with every POST, also to a name that was rebound to this server.
   if (valueOf(fields, 'origin') !== undefined) {
-    return 'requests of web pages are refused; send no Origin header';
+    return 'the request has an Origin header, and requests of web pages are refused; omit it';
   }
   const authority = valueOf(fields, ':authority') ?? valueOf(fields, 'host') ?? '';
   const host = authority
@@ -93,7 +93,10 @@ function objectionTo(fields: HeaderFields, { acceptsHost }: JsonGatewayOptions):
     .replace(/^\[|\]$/g, '')
     .toLowerCase();
   if (host === '' || host === 'localhost' || isIP(host) !== 0 || acceptsHost(host)) return '';
-  return 'the Host header names another server; use an IP address or localhost, or certificates';
+  return (
+    'the Host header names another server; connect by IP address or localhost, or start this ' +
+    'server with --certs-dir'
+  );
 }
 
 /** Returns the gRPC metadata that the header of a request stands for. */

@@ -13,8 +13,8 @@ import {
 import { type Ask, isRefusal } from './requests.js';
 
 /**
- * Most bytes of key ranges in one read of the history. Watchers of further ranges wait for a later
- * read.
+ * Limit on the total size of the key ranges that one read of the history may request, in bytes.
+ * Watchers whose ranges do not fit wait for a later read.
  */
 const RANGES_BYTES = 256 * 1024;
 /**
@@ -24,12 +24,14 @@ const RANGES_BYTES = 256 * 1024;
 const UNCOUNTED = { add: (): void => undefined, hasCapacity: (): boolean => true };
 
 /**
- * Reads the history once for all watchers of a namespace on this server that are behind the feed.
+ * Serves the watchers of a namespace on this server that have fallen behind the live feed
+ * (`SharedFeed`), with reads of the history that they share.
  *
- * A pass reads from the oldest position up to the feed, and serves the watchers that it meets.
- * Watchers behind it wait for the next pass, so that new ones cannot hold it back. Every second
- * read is for the watcher that is closest to the feed, so that a short lag stays short. It never
- * waits for a stream: one whose buffer is full is left behind.
+ * A sweep reads from the revision of the oldest watcher up to the feed, and serves each watcher
+ * whose revision it passes. A watcher that appears behind the sweep waits for the next one, so it
+ * cannot hold the others back. Every second read serves the watcher that is closest to the feed, so
+ * that a short lag stays short. A sweep never waits for a client: it skips a watcher whose stream
+ * has a full buffer.
  */
 export class CatchUp {
   /** The lagging watchers. The most recently served ones come last. */
@@ -42,8 +44,8 @@ export class CatchUp {
 
   constructor(
     /**
-     * Reads the history with this server's rights. Each stream checks its user's permissions
-     * itself, in the view with the number `epoch()`.
+     * `ask` reads the history with this server's right to all keys. Each watch stream then checks
+     * its user's permissions against this server's view, whose epoch `epoch()` returns.
      */
     private readonly source: { readonly ask: Ask; epoch(): Epoch },
     private readonly feed: { readonly position: Revision },
@@ -58,9 +60,7 @@ export class CatchUp {
     this.waiting.delete(follower);
   }
 
-  /**
-   * Starts reading for lagging watchers. Call when the gRPC stream of one can accept events again.
-   */
+  /** Starts reading for lagging watchers. Call when a watcher's stream can accept events again. */
   wake(): void {
     if (this.isRunning) return;
     this.isRunning = true;
@@ -102,8 +102,9 @@ export class CatchUp {
     const members = this.membersWith(first);
     try {
       const backlog = await Backlog.read({ ask, memory: UNCOUNTED }, members, after, feed);
-      // If the primary has a newer view, a permission may be revoked in it. The watcher then reads
-      // by itself, with its user's rights (S2).
+      // If the primary's view is newer than this server's, the user may have lost a permission
+      // without our knowledge. So the watcher reads separately as that user, and the primary checks
+      // it (S2).
       if (backlog.epoch > source.epoch()) this.leaveAlone(first);
       else await this.deliver(backlog, members);
       return backlog.upTo;
@@ -118,9 +119,9 @@ export class CatchUp {
 
   /** Returns the watchers that share a read, beginning with `first`. */
   private membersWith(first: Follower): Follower[] {
-    // Watchers at a later position join the read only if their streams can accept events now. Those
-    // at the same position always join: their streams are probably just sending the previous page,
-    // and will be done when this one arrives.
+    // Watchers that are ahead of `first` join only if their streams can accept events now. Watchers
+    // at the same revision always join, because their streams are probably still sending the
+    // previous page, and will be ready when this page arrives.
     const others = Array.from(this.waiting).filter((one) => {
       if (one.after === first.after) return one !== first;
       return one.after > first.after && one.stream.isReady;
@@ -179,7 +180,9 @@ export class CatchUp {
     for (const stream of new Set(ended.map((one) => one.stream))) stream.flush();
   }
 
-  /** Lets a watcher read by itself. This ensures progress if a shared read cannot serve it. */
+  /**
+   * Makes a watcher read the history with its own requests, because a shared read cannot serve it.
+   */
   private leaveAlone(follower: Follower): void {
     if (follower.stream.isReady && this.waiting.delete(follower))
       follower.stream.readAlone(follower);

@@ -28,7 +28,8 @@ const FRAGMENT_EXTRA_BYTES = 512 * 1024;
 /** Clients resume after this status, and then learn why the watcher cannot continue. */
 const BROKEN_OFF = ownError(
   'UNAVAILABLE',
-  'a revision was compacted or a permission was revoked while its events were being sent',
+  'the watch was interrupted, because the revision that it was sending was compacted (deleted ' +
+    'from the history), or a permission was revoked',
   'resume the watch',
 );
 

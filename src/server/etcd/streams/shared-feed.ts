@@ -28,8 +28,8 @@ const ALL_KEYS: KeyRange = { start: '', end: '' };
 /** Longest time that a long poll for changes waits at the primary, ms. */
 const WAIT_MS = 1000;
 /**
- * Work per turn of the event loop is limited. One unit is one transaction for one watcher, or
- * filtering this many keys.
+ * Filtering this many keys counts as one unit of work, like delivering one transaction to one
+ * watcher. `TURN_WORK` limits the units in one turn of the event loop.
  */
 const KEYS_PER_UNIT = 4;
 /**
@@ -50,7 +50,7 @@ export interface FeedSource {
   /** Sends one request without retries, with this server's right to read all keys. */
   readonly ask: Ask;
   /**
-   * Returns the epoch of this server's view, in which watch streams check their users' permissions.
+   * Returns the epoch of this server's view, which has the permissions that watch streams check.
    */
   epoch(): Epoch;
 }
@@ -60,15 +60,19 @@ type Due = Map<Follower, Change[]>;
 /** State shared while the transactions of one poll's answer are delivered to the watchers. */
 interface Round {
   readonly hasPrevious: boolean;
-  /** False if the primary has a newer view, in which a permission may be revoked (S2). */
+  /**
+   * True if this server's view is at least as new as the primary's, so that this server can check
+   * the watchers' permissions. An older view may miss that a permission was revoked (S2).
+   */
   readonly isChecked: boolean;
   readonly workOf: Map<string, number>;
 }
 
 /**
- * One long poll for all etcd watchers (followers) of a namespace on this server. It covers all
- * keys, so its position is the progress of every follower. It never waits for a follower: one that
- * cannot accept a transaction leaves the feed, reads the history through `catchUp`, and rejoins.
+ * Fetches the changes of a namespace with one long poll, shared by all etcd watchers (followers) of
+ * that namespace on this server. The poll covers all keys, so all watchers in the feed are at the
+ * same revision, `position`. The feed never waits for a slow watcher: that watcher leaves the feed,
+ * reads the history through `catchUp`, and rejoins.
  */
 export class SharedFeed {
   /**
@@ -97,9 +101,10 @@ export class SharedFeed {
   }
 
   /**
-   * Returns the namespace's newest revision. Concurrent callers share one request, because no
-   * user's limit covers these requests (R2). It starts after their calls, so the result is not
-   * stale.
+   * Returns the namespace's newest revision. Concurrent callers share one request to the primary:
+   * it is sent in the server's name and counts against no user's limit, so one request per caller
+   * could overload the primary (R2). A caller never joins a request that is already in flight,
+   * whose answer could be stale.
    */
   newestRevision(signal: AbortSignal): Promise<Revision> {
     const ask = (): Promise<Revision> => {
@@ -129,10 +134,7 @@ export class SharedFeed {
     this.waiting.delete(stream);
   }
 
-  /**
-   * Adds a watcher to the feed. Returns false if it still needs transactions that the feed has
-   * passed.
-   */
+  /** Adds a watcher to the feed. Returns false if the watcher is behind the feed's `position`. */
   join(follower: Follower): boolean {
     if (follower.after < this.position) return false;
     this.followers.add(follower);
@@ -149,8 +151,8 @@ export class SharedFeed {
   }
 
   /**
-   * Polls until no stream is left. It stops only between polls, so that streams that open and close
-   * quickly cannot accumulate polls.
+   * Polls until no watch stream is left. A poll in flight is always awaited, so that streams that
+   * open and close quickly cannot start many polls at once.
    */
   private async run(): Promise<void> {
     while (this.streams.size > 0) {
@@ -189,8 +191,8 @@ export class SharedFeed {
   }
 
   /**
-   * Takes the next batch of transactions from index `start` on. Returns those that concern each
-   * watcher, and the index after the batch.
+   * Takes the next batch of transactions from `changes`, beginning at index `start`. Returns `due`,
+   * the transactions for each watcher, and `end`, the index after the batch.
    */
   private runFrom(changes: readonly Change[], start: number): { due: Due; end: number } {
     const due: Due = new Map();
@@ -261,8 +263,8 @@ export class SharedFeed {
   }
 
   /**
-   * After a compaction has overtaken the feed, continues at the oldest revision that is left.
-   * Watchers before it leave the feed.
+   * Continues at the oldest remaining revision, after a compaction has deleted revisions that the
+   * feed had not read yet. Watchers that needed those revisions leave the feed.
    */
   private skipTo(oldest: Revision): void {
     const position = Math.max(this.position + 1, oldest - 1);

@@ -54,8 +54,10 @@ const REASONS = {
   emptyRange: 'mvcc: watcher range is empty',
   sameId: 'mvcc: duplicate watch ID provided on the WatchStream',
   denied: `rpc error: code = PermissionDenied desc = ${ERRORS.permissionDenied.details}`,
-  longKey: `kvs: a key has at most ${LIMITS.keyBytes} bytes; watch a shorter one`,
-  tooMany: `kvs: a stream has at most ${MOST_WATCHERS} watchers; watch prefixes, or open another`,
+  longKey: `kvs: the key to watch is too long: a key has at most ${LIMITS.keyBytes} bytes`,
+  tooMany:
+    `kvs: this stream has reached its limit of ${MOST_WATCHERS} watchers; watch prefixes ` +
+    'instead of single keys, or open another stream',
   noMemory: 'kvs: the client has used up its share of memory for watchers; cancel some',
 } as const;
 const DENIED = { cancelReason: REASONS.denied } as const;
