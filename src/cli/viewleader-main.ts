@@ -206,7 +206,7 @@ export function main(argv: string[]): Promise<number> {
     .addOption(
       setting(
         '--rebalance-rate <size>',
-        'limit for moved data that a server fetches per second; 0: as fast as clients allow',
+        'limit for moved data that a server fetches per second; 0: as fast as the load allows',
       )
         .argParser(parseSize)
         .default(0),

@@ -158,7 +158,7 @@ function rebalanceScreen(
 ): string {
   const rate =
     change.rateBytes === 0
-      ? 'as fast as clients allow'
+      ? 'as fast as the load allows'
       : `${size(change.rateBytes)} per second each`;
   const isBlocked = change.phase === 'blocked';
   const warnings = change.waitsFor === '' ? [] : answer.warnings.flatMap(warningLines);

@@ -86,7 +86,7 @@ function described(parameters: ViewParameters): {
   const { bucketCount, policy, shardCount, leaseMs, graceMs } = parameters;
   const rate =
     rebalanceRateBytes === 0
-      ? 'as fast as clients allow'
+      ? 'as fast as the load allows'
       : `${size(rebalanceRateBytes)} per second`;
   const shards = shardCount === 0 ? [] : [['shards', `${shardCount} (kvs-client shards reshard)`]];
   return {

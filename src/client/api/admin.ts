@@ -348,7 +348,7 @@ export interface Settings {
   readonly replicas: number;
   /** Writes are refused while fewer copies are in sync. */
   readonly minInSync: number;
-  /** Bytes per second that one server may fetch during a move; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch during a move; 0: as fast as the load allows. */
   readonly rebalanceRateBytes: number;
   /** Minimum delay in ms at which a replica counts as slow; 0: never. */
   readonly slowAfterMs: number;

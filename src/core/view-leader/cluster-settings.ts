@@ -11,7 +11,7 @@ import type { View, ViewParameters } from '../view/view.js';
 export interface SettingsChange {
   readonly replicas?: number | undefined;
   readonly minInSync?: number | undefined;
-  /** Bytes per second that one server may fetch for a move; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch for a move; 0: as fast as the load allows. */
   readonly rebalanceRateBytes?: number | undefined;
   /** Least wait for a replica after which it counts as slow; 0: no server ever does. */
   readonly slowAfterMs?: number | undefined;

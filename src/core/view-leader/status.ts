@@ -101,7 +101,7 @@ export interface ViewChangeStatus {
   /** Reason why nothing moves although something should; '' when there is none. */
   readonly waitsFor: string;
   readonly paused: boolean;
-  /** Bytes per second that one server may fetch; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch; 0: as fast as the load allows. */
   readonly rateBytes: number;
 }
 
