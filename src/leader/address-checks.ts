@@ -64,8 +64,8 @@ export class AddressChecks {
       if (message !== null) return { code: DUPLICATE, message };
     }
     let message = await this.problem(request, leader, deadline);
-    // An older process has recently sent this server's heartbeats, but did not answer above. It may
-    // have crashed, or may still run. So the new process is refused for now, and tries again.
+    // Another process has recently sent heartbeats with the same server id, but did not answer the
+    // identity check. It may have crashed or may still run, so the new one is refused and retries.
     if (hearsOther())
       message ??=
         `another process still sends the heartbeats of server ${known!.ordinal}, so this one ` +

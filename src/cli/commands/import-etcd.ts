@@ -84,9 +84,9 @@ async function copy(session: Session, run: EtcdImport): Promise<void> {
   const seconds = Number(((performance.now() - startMs) / 1000).toFixed(3));
   if (newest > revision) {
     output.note(
-      `etcd has reached revision ${newest} during the import, and these changes were not ` +
-        'imported; if a client of etcd made them, stop that client, delete the kvs namespace, ' +
-        'and import again',
+      `etcd changed during the import (from revision ${revision} to ${newest}), and those ` +
+        'changes were not imported; unless only leases expired, stop the clients that write to ' +
+        'etcd, delete the kvs namespace, and import again',
     );
   }
   const revisions = { revision: String(revision), etcd_revision: String(newest) };

@@ -21,11 +21,9 @@ const PAGES_IN_TURN = 32;
  */
 const MOST_FAILURES = 6;
 /**
- * Limits of a learner's request for records. Sizes are in chunks (`mostChunkBytes`).
- * - `most`: largest request, shared by all running scans (8 MiB by default).
- * - `withinMs`: requests grow only while their answers arrive within this time.
- * - `pages`: approximate number of pages in an answer.
- * - `ofPage`: largest page.
+ * A learner fetches records in requests that grow while their answers arrive within `withinMs`.
+ * Sizes are multiples of `mostChunkBytes`. All running requests together ask for at most `most`
+ * (8 MiB by default). An answer is split into about `pages` pages of at most `ofPage`.
  */
 const GROWTH = { most: 32, pages: 4, ofPage: 4, withinMs: 100 } as const;
 /**

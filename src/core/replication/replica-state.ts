@@ -112,7 +112,7 @@ export class ReplicaState {
    * expired keys skips that namespace.
    */
   expiresInDefault = false;
-  /** The log's clock as recorded in the entries up to the commit point, ms. */
+  /** The highest timestamp (`atMs`) of a committed entry, ms. */
   private committedMs = 0;
   readonly dedup = new RequestResults();
   readonly clock = new LogClock(this);

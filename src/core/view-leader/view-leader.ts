@@ -410,7 +410,10 @@ export class ViewLeader {
     return this.draft.view.members.size === 1 ? this.settings.downAfterMs / 4 : 0;
   }
 
-  /** Call every 20–100 ms or after `restMs`, with both clocks read at the same moment. */
+  /**
+   * Runs the periodic work, such as failure detection. Call it every 20–100 ms; an idle view leader
+   * may wait for `restMs`. Read both clocks at the same moment.
+   */
   tick(now: number, wallMs: number): void {
     this.reachability.stoodStill(this.detector.readWall(now, wallMs), now);
     this.detect(now);
@@ -588,8 +591,8 @@ export class ViewLeader {
     const { isUp, parameters } = this.draft;
     // Requires a heartbeat, because a view leader that just started may list a dead server as up.
     const isHere = (ordinal: Ordinal): boolean => isUp(ordinal) && this.reports.has(ordinal);
-    // The server must also be a learner in the published view, because the primary cannot have
-    // caught up one that it does not know yet.
+    // The server must be a learner in the published view too, not only in the draft. The primary
+    // knows only published views, so otherwise it cannot have sent the data to this server.
     const isLearner = (one: LogRow): boolean =>
       learns(one, admit) && learns(this.draft.view.logs.get(one.log) ?? one, admit);
     const stale =

@@ -30,7 +30,8 @@ const MOST_REFUSED = 16;
  */
 const HALF = 32;
 /**
- * This many buffered answers are always sent without waiting for the end of the event loop's turn.
+ * Once this many answers are buffered, they are sent without waiting for the end of the event
+ * loop's turn.
  */
 const MANY = 128;
 

@@ -55,9 +55,10 @@ test('each job runs and is reported once while the queue moves to new servers', 
   await events.waitUntilReady();
   for (const { worker } of [one, other]) worker(async ({ data }) => (ran.push(data), data));
 
-  let [added, isMoving] = [0, true];
+  let added = 0;
+  const moved = new AbortController();
   const adding = (async () => {
-    for (; isMoving; added += 10) {
+    for (; !moved.signal.aborted; added += 10) {
       await producer.queue.addBulk(jobsOf(added, 10));
       await waitFor('the workers', WAIT_MS, () => added - ran.length < 200);
     }
@@ -75,7 +76,7 @@ test('each job runs and is reported once while the queue moves to new servers', 
     const addresses = cluster.servers.slice(3).map(({ listen }) => listen);
     expect((await locate()).replicas.toSorted()).toEqual(addresses.toSorted());
   };
-  await Promise.all([move().finally(() => (isMoving = false)), adding]);
+  await Promise.all([move().finally(() => moved.abort()), adding]);
 
   await waitFor('the last event', WAIT_MS, () => reported.length >= added);
   const all = jobsOf(0, added).map(({ data }) => data);
