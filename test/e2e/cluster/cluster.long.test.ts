@@ -87,7 +87,9 @@ describe('a view leader that lost its disk', () => {
     // Started as if nothing had happened: the servers refuse it, and serve on.
     leader.spawn(['--listen', listen]);
     await leader.ready();
-    await waitFor('the refusal', 30_000, () => /serving on.*--recover/.test(tails(cluster)));
+    await waitFor('the refusal', 30_000, () =>
+      /continuing to serve.*--recover/.test(tails(cluster)),
+    );
     const added = cluster.spawnServer();
     await waitFor('the new server to wait', 30_000, () => added.logTail().includes('--recover'));
     await added.kill();

@@ -205,7 +205,7 @@ test('a cluster that loses its view leader: any server stands in for it', async 
     /^200 ready\nthe view leader does not answer \(.*: no other server can take over/,
   );
   expect(await errorOf({ addresses: leader })).toMatch(
-    /connection refused at .*may name .* servers/,
+    /connection refused at .*address of a running view leader or server/,
   );
   const known = `${leader},${one?.listen}`;
   expect(await errorOf({ addresses: known, timeoutMs: 20_000 })).toBe('');

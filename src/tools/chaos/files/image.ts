@@ -90,7 +90,7 @@ export class ClusterImage {
       up.filter(({ buckets }) => buckets > 0).length === this.setup.servers &&
       status.underReplicated === 0 &&
       status.viewChange?.phase === 'idle' &&
-      !status.warnings.some((warning) => /damaged|other records/.test(warning))
+      !status.warnings.some((warning) => /damaged|different records/.test(warning))
     );
   }
 
