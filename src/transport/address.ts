@@ -31,7 +31,7 @@ export function parseAddress(text: string, defaultPort: number | null): [string,
     const form = defaultPort === null ? 'HOST:PORT' : 'HOST[:PORT]';
     // The user and the query of a URL may be secrets.
     const shown = /[@?#]/.test(text)
-      ? 'the given text (not shown, because it has @, ? or # and may hold a secret)'
+      ? 'the given text (not shown, because it has @, ? or # and may hold a password or token)'
       : `"${text}"`;
     const hint = /^:|::/.test(text)
       ? 'write an IPv6 address in brackets, and 0.0.0.0 for all interfaces'

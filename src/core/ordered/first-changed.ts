@@ -1,9 +1,8 @@
 import { LIMITS } from '../common/limits.js';
-import { isInRange, type KeyRange, type Revision, type Space } from '../common/ordered.js';
+import { isInRange, type KeyRange, type Revision } from '../common/ordered.js';
 import { Damage } from '../protocol/integrity.js';
 import { transactionsIn } from '../records/history-block.js';
-import type { NamedRow, RangeReader } from './range-reader.js';
-import { blockRow, firstIn, hasValue, Row, unpackFormer } from './rows.js';
+import { blockRow, firstIn, hasValue, unpackFormer } from './rows.js';
 
 /** A search in the transactions after one revision, up to another one. */
 interface Search {
@@ -14,6 +13,18 @@ interface Search {
   readonly upTo: Revision;
 }
 
+interface Block {
+  readonly name: string;
+  readonly bytes: Uint8Array;
+}
+
+/** Reads at most `limit` of the blocks before a row, the newest first. */
+type ReadBlocks = (
+  before: string,
+  limit: number,
+  done: (blocks: readonly Block[] | Damage) => void,
+) => void;
+
 /** `unknown`: that history is too long or incomplete, or it has a range tombstone. */
 type Found = { readonly name: string } | 'none' | 'unknown';
 
@@ -22,8 +33,7 @@ type Found = { readonly name: string } | 'none' | 'unknown';
  * no deleted key before it existed then. Reads at most `pages` of the history, the newest first.
  */
 export function findFirstChanged(
-  reader: Pick<RangeReader, 'page'>,
-  space: Space,
+  readBlocks: ReadBlocks,
   { names, isReverse, after, upTo }: Search,
   pages: number,
   done: (found: Found) => void,
@@ -31,7 +41,7 @@ export function findFirstChanged(
   let first: string | null = null;
   /** The transactions after this one were searched. */
   let left = upTo;
-  const search = ({ name: row, bytes }: NamedRow): boolean => {
+  const search = ({ name: row, bytes }: Block): boolean => {
     const oldest = Math.max(firstIn(row), after + 1);
     let revision = oldest;
     for (const { changed, deleted } of transactionsIn(bytes, oldest - firstIn(row))) {
@@ -50,13 +60,12 @@ export function findFirstChanged(
   const next = (pagesLeft: number): void => {
     if (left <= after) return done(first === null ? 'none' : { name: first });
     if (pagesLeft === 0) return done('unknown');
-    const onPage = (blocks: readonly NamedRow[] | Damage): void => {
+    const onPage = (blocks: readonly Block[] | Damage): void => {
       if (blocks instanceof Damage || blocks.length === 0) done('unknown');
       else if (blocks.every((block) => left <= after || search(block))) next(pagesLeft - 1);
       else done('unknown');
     };
-    const limit = Math.min(left - after, LIMITS.scanRecords);
-    reader.page(space, blockRow(left + 1), onPage, limit, true, Row.block);
+    readBlocks(blockRow(left + 1), Math.min(left - after, LIMITS.scanRecords), onPage);
   };
   next(pages);
 }

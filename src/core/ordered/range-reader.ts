@@ -383,9 +383,11 @@ export class RangeReader {
     if (before.deleted <= revision) return readPresent(NONE_DELETED);
     const names = isReverse ? { start: until, end: from } : { start: `${from}\0`, end: until };
     const search = { names, isReverse, after: revision, upTo: before.revision };
+    const readBlocks = (row: string, most: number, then: OnPage): void =>
+      this.page(space, row, then, most, true, Row.block);
     // The deleted keys bound the other page. Otherwise each page of a range that was deleted as a
     // whole would pass over the engine's tombstones of all further keys.
-    findFirstChanged(this, space, search, historyPages, (first) => {
+    findFirstChanged(readBlocks, search, historyPages, (first) => {
       if (first === 'unknown') readDeleted(readPresent);
       else if (first === 'none') readPresent(NONE_DELETED);
       else if (isReverse) readDeleted(readPresent, `${first.name}\0`);

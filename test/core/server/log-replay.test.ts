@@ -134,7 +134,7 @@ describe('the replay of views', () => {
     const view: LogRecord = { type: 'view', view: viewOf(3, rowOf(3, [1, 2]), [1, 2]) };
     expect(start([view, delta(4), delta(5)]).view).toMatchObject({ epoch: 5 });
     expect(start([view, delta(3), delta(4)]).view).toMatchObject({ epoch: 4 });
-    expect(() => start([view, delta(5)])).toThrow(/from epoch 3 to 5/);
+    expect(() => start([view, delta(5)])).toThrow(/between epochs 3 and 5/);
   });
 
   test('servers that left a causal bucket are waited for, though only the view was durable', () => {

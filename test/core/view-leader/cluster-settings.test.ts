@@ -80,7 +80,7 @@ describe('the settings of a cluster', () => {
     const epochs = harness.view.rows.map(({ epoch }) => epoch);
     expect(change(harness, { minInSync: 1 })).toMatchObject({
       ok: true,
-      effects: [expect.stringMatching(/1 instead of 2.*lost with one server; 32 buckets take/)],
+      effects: [expect.stringMatching(/1 instead of 2.*one server can lose .*; 32 buckets take/)],
     });
     expect(isClosed()).toBe(false);
     expect(harness.view.rows.map(({ epoch }) => epoch)).toEqual(epochs);

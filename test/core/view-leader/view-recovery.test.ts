@@ -60,7 +60,7 @@ describe('recovering a lost view', () => {
 
   test('takes no part from servers of another cluster, new ones, and those without a view', () => {
     const recovery = new ViewRecovery(nobody);
-    expect(offer(recovery, 1, null)).toMatch(/no view/);
+    expect(offer(recovery, 1, null)).toMatch(/no copy of the cluster's configuration/);
     expect(offer(recovery, 9, null, '')).toMatch(/new server/);
     expect(offer(recovery, 1, older)).toBe('');
     const foreign = { ...newer, clusterId: 'other' };

@@ -144,7 +144,10 @@ test('an application makes a backup with one call, and kvs-client uses directori
     { args: [join(root, 'missing.kvs')], error: 'missing.kvs' },
     { args: [damaged], error: 'BAD_BACKUP' },
     { args: [file, '--namespace', 'other'], error: 'has no namespace other' },
-    { args: [file, '--namespace', 'ordered', '--as', 'default'], error: 'is hashed here' },
+    {
+      args: [file, '--namespace', 'ordered', '--as', 'default'],
+      error: 'is hashed in this cluster',
+    },
   ];
   for (const { args, error } of refusals) {
     expect((await client(restored, 'restore', ...args)).stderr).toContain(error);
