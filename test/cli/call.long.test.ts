@@ -109,7 +109,11 @@ describe('refuses', () => {
     ['KeyValueService/Get', '{"key": "secret"', 'the request is not JSON'],
     ['KeyValueService/Get', '[]', 'the request is not an object; accepted: key, confirm'],
     ['KeyValueService/SetR', '{"writes": [{}, {"a": 1}]}', 'there is no field writes[1].a; '],
-    ['KeyValueService/SetR', '{"writes": [{"condition": "X"}]}', 'writes[0].condition does not'],
+    [
+      'KeyValueService/SetR',
+      '{"writes": [{"condition": "X"}]}',
+      'writes[0].condition has an invalid value',
+    ],
     ['KeyValueService/SetR', '{"writes": {}}', 'writes has an invalid value; accepted: list'],
     ['KeyValueService/SetR', '{"client_sequence": 9007199254740993}', 'client_sequence is too'],
     ['KeyValueService/Frob', '{}', 'KeyValueService has no such method; accepted: '],

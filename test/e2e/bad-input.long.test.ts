@@ -170,7 +170,7 @@ describe('daemons', () => {
     await first?.kill();
     const data = ['--data-dir', dataOf(first)];
     const lost = new Watched('kvs-server', '--leader', other.leaderAddress, ...ANY, ...data);
-    await lost.refuses(/FOREIGN_CLUSTER.*its data is kept/);
+    await lost.refuses(/FOREIGN_CLUSTER.*the server's data is kept/);
     first?.spawn();
     await first?.ready();
     await cluster.settled(2);
