@@ -136,7 +136,7 @@ test('a view leader that starts with other options changes nothing, and says so'
   expect(members.reduce((sum, { buckets }) => sum + buckets, 0)).toBe(5 * DEFAULT_BUCKETS);
   const log = readFileSync(join(cluster.leader.directory, 'log'), 'utf8');
   expect(log).toMatch(/--replicas 3 is ignored.*has 5.*kvs-client settings set replicas=3/);
-  expect(log).toMatch(new RegExp(`--buckets 32 is ignored.*has ${DEFAULT_BUCKETS}.*fixed`));
+  expect(log).toMatch(new RegExp(`--buckets 32 is ignored.*has ${DEFAULT_BUCKETS}.*cannot change`));
   const changed = await cluster.client(['settings', 'set', 'replicas=3', '-o', 'json']);
   expect(JSON.parse(changed.stdout.toString())).toMatchObject({
     effects: [expect.stringMatching(/3 instead of 5 replicas/)],
