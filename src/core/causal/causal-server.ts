@@ -128,7 +128,9 @@ export class CausalServer {
   private readonly dropped = new Set<BucketId>();
 
   constructor(
-    private readonly host: HostWith<'requests' | 'peers' | 'integrity' | 'parking' | 'quotas'>,
+    private readonly host: HostWith<
+      'requests' | 'peers' | 'integrity' | 'parking' | 'quotas' | 'copies'
+    >,
     recovered: RecoveredCausal,
     /** Random, and new with each start. Only servers may learn it. */
     private readonly secret: HashKey,
@@ -423,6 +425,11 @@ export class CausalServer {
   /** Call when all writes up to `number` are durable here. */
   onDurable(number: number): void {
     this.writes.onDurable(number);
+  }
+
+  /** Call when `CopyPace` may admit parts that it has held back. */
+  resumeCopies(): void {
+    this.sync.resume();
   }
 
   /** Call at the end of a batch of inputs. */

@@ -42,7 +42,7 @@ export interface ServerSettings {
   readonly leasesUseWallClock: boolean;
   /** See `HOLD_MS`. */
   readonly holdMs: number;
-  /** Learners that a server catches up at a time, and pages that it fetches at a time. */
+  /** Learners that a server catches up at a time, and pages or parts that it fetches at a time. */
   readonly transfersAtOnce: number;
   /** Bytes of a snapshot chunk. Pages of records have a multiple: see `TransferThrottle`. */
   readonly chunkBytes: number;
@@ -167,7 +167,16 @@ export interface Commits {
   flushLater(lanes: { flush(): void }): void;
 }
 
+/** See `CopyPace`. */
+export interface CopyPacing {
+  /** True if further records of the log may be requested now. */
+  admits(row: LogRow): boolean;
+  /** Call when requested records are stored. `deletes`: own records that the copy has removed. */
+  onCopied(row: LogRow, bytes: number, records: number, deletes?: number): void;
+}
+
 export interface ServerParts {
+  readonly copies: CopyPacing;
   readonly commits: Commits;
   readonly requests: Requests;
   readonly peers: Peers;

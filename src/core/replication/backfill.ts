@@ -6,7 +6,7 @@ import { DamagedBucket, damageMark, endOfPage, fingerprintIn } from '../protocol
 import { isBefore } from '../records/range-lists.js';
 import { rowOf } from '../view/log-layout.js';
 import { isMoveTo } from '../view/slow-members.js';
-import { isNewTo, isUp, type LogRow, movesWait } from '../view/view.js';
+import { isNewTo, isUp, type LogRow } from '../view/view.js';
 import type { CatchUpReceiver } from './catch-up-receiver.js';
 import { hasWritten, PAGE_RECORDS } from './donor.js';
 import type { ReplicaState } from './replica-state.js';
@@ -31,13 +31,6 @@ const GROWTH = { most: 32, pages: 4, ofPage: 4, withinMs: 100 } as const;
  * they pile up in memory.
  */
 const MOST_PATIENCE_MS = 10_000;
-/**
- * Copied records are flushed to disk once this many bytes have arrived. Copying pauses while twice
- * as many are unflushed.
- */
-const WRITE_BACK_BYTES = 4 * 1024 * 1024;
-/** Memory of a received record until it is flushed, excluding its key and value, bytes. */
-const RECORD_BYTES = 32;
 
 /** A learner's replica: it is not in sync yet, and catches up. */
 export interface Learning {
@@ -143,12 +136,10 @@ export class Backfill {
    * monotonic ms.
    */
   private gatheredMs = Infinity;
-  private unwrittenBytes = 0;
-  private isWriting = false;
 
   constructor(
     private readonly host: LogHostWith<
-      'peers' | 'integrity' | 'replicas' | 'running' | 'causal' | 'throttle'
+      'peers' | 'integrity' | 'replicas' | 'running' | 'causal' | 'throttle' | 'copies'
     >,
     private readonly learning: ReadonlySet<Learning>,
     /** Returns a random number that clients cannot predict, and that differs after each restart. */
@@ -256,16 +247,16 @@ export class Backfill {
     return fits;
   }
 
-  private advanceAll(): void {
-    const { now, view, diskSpace, self, settings, throttle } = this.host;
-    if (diskSpace.isFull(self) || this.unwrittenBytes >= 2 * WRITE_BACK_BYTES) return;
+  /** Sends the next request of each scan that may continue. */
+  advanceAll(): void {
+    const { now, diskSpace, self, settings, copies } = this.host;
+    if (diskSpace.isFull(self)) return;
     const idle = Array.from(this.passes).filter((one) => !one.pending && !one.waitsForDisk);
     let running = this.passes.size - idle.length;
     for (const pass of idle) {
       if (running >= settings.transfersAtOnce) return;
       if (now < pass.retryMs || pass.reached !== null || !this.continues(pass)) continue;
-      if (this.lacksSpace(pass)) continue;
-      if (this.isMove(pass.first) && (movesWait(view) || throttle.left < 0)) continue;
+      if (this.lacksSpace(pass) || !copies.admits(this.rowOf(pass.first))) continue;
       if (pass.own === null) this.readOwn(pass);
       else if (!this.request(pass)) continue;
       running += 1;
@@ -396,7 +387,7 @@ export class Backfill {
   }
 
   private apply(pass: Pass, { end, records, matches, damaged }: CopyPage): void {
-    const { store, throttle, view, outbox } = this.host;
+    const { store, copies, outbox } = this.host;
     const { first, byBucket } = pass;
     const own = pass.own!;
     const covered = own.keys.filter((key) => isBefore(key, end));
@@ -446,9 +437,7 @@ export class Backfill {
     if (pass.pages % PAGES_IN_TURN === 0) {
       pass.turn = (pass.pages / PAGES_IN_TURN) % Math.max(1, this.donorsOf(pass).length - 1);
     }
-    if (this.isMove(first)) throttle.charge(bytes, records.length, view.parameters);
-    this.unwrittenBytes += bytes + RECORD_BYTES * (records.length + gone.size);
-    this.writeBack();
+    copies.onCopied(this.rowOf(first), bytes, records.length, gone.size);
   }
 
   /**
@@ -469,19 +458,6 @@ export class Backfill {
       state.dirty = true;
     }
     if (reached.end === '') this.finish(pass);
-  }
-
-  private writeBack(): void {
-    const { host, unwrittenBytes } = this;
-    if (this.isWriting || unwrittenBytes < WRITE_BACK_BYTES) return;
-    this.isWriting = true;
-    const token = host.expect(() => {
-      this.isWriting = false;
-      this.unwrittenBytes -= unwrittenBytes;
-      this.writeBack();
-      this.advanceAll();
-    });
-    host.outbox.writeBack(token);
   }
 
   /**
