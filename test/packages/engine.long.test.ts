@@ -110,7 +110,7 @@ test('without a compiler, whatever needs the engine names the package to install
     expect(await machine.start('kvs-server', ...args).ended).toMatchObject({ code: 0 });
   }
   const { ended } = machine.start('kvs-client', 'backup', 'keygen', machine.path('key'));
-  expect(await ended).toMatchObject({ code: 0 });
+  expect(await ended).toMatchObject({ code: 0, stderr: '' });
 });
 
 test('processes that start together compile once, and later ones need no compiler', async () => {

@@ -141,7 +141,7 @@ export class RecordComparison {
   /** The digest that is being answered, at most one for each server and bucket. */
   private readonly reading = new Map<string, CausalDigest>();
   private startsLeft = STARTS_PER_TICK;
-  /** False while no waiting part can be sent. Thousands may wait for as long as a move is paused. */
+  /** False while no waiting part can be sent. Thousands may wait while a move is paused. */
   private mayPull = false;
   /** Stamps are in the heads of values. Only damaged buckets are read whole, to find more. */
   private readonly heads: SharedWalks;
@@ -202,8 +202,8 @@ export class RecordComparison {
     const row = view.rows[bucket];
     if (row === undefined || wantedTo >= wanted.length) return MOST_PARTS;
     if (!copies.admits(row)) return 0;
-    // A learner fetches whole buckets. Neither a rate limit nor a lack of space can stop a part that
-    // is under way.
+    // A learner fetches whole buckets. Neither a rate limit nor a lack of space can stop a part
+    // that is under way.
     return row.replicas.includes(self) ? MOST_PARTS : settings.transfersAtOnce;
   }
 
