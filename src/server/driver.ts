@@ -64,6 +64,11 @@ const FORWARD_AGAIN_MS = 50;
  * new writes (U3). The buffers may still grow to twice this size.
  */
 const OVERLAY_BYTES = 64 * 1024 * 1024;
+/**
+ * With more unwritten bytes, messages to other servers wait as they do for a slow write-ahead log.
+ * That stops replication and gossip to this server, whose disk may be slower than the senders'.
+ */
+const MOST_OVERLAY_BYTES = 4 * OVERLAY_BYTES;
 
 /** The network functions that the driver uses. */
 export interface Network {
@@ -154,6 +159,8 @@ export class Driver implements Outbox {
    * durable. Messages that wait for older group commits are kept by the callbacks of those commits.
    */
   private held: Held | null = null;
+  /** Messages to other servers that wait for the storage engine, in order. */
+  private readonly unsent: [Ordinal, PeerMessage][] = [];
   private flushing = false;
   private running = false;
   /** Inputs that arrived while the state machine was running. */
@@ -393,7 +400,13 @@ export class Driver implements Outbox {
 
   private say(to: Ordinal, message: PeerMessage | SelfMessage, now: number): void {
     if (to === this.machine.self) this.machine.durable(message, now, this);
+    else if (this.unsent.length > 0 || this.isFarBehind)
+      this.unsent.push([to, message as PeerMessage]);
     else this.network.send(to, message as PeerMessage);
+  }
+
+  private get isFarBehind(): boolean {
+    return this.storage.store.overlayBytes > MOST_OVERLAY_BYTES;
   }
 
   toLeader(message: LeaderMessage): void {
@@ -611,6 +624,7 @@ export class Driver implements Outbox {
   private tick(): void {
     this.run((now) => {
       this.machine.readWall(Date.now(), now);
+      if (!this.isFarBehind) for (const held of this.unsent.splice(0)) this.send(...held);
       this.load.tick(now);
       this.machine.disk = this.storage.use;
       this.machine.isBusy = this.load.isBusy;

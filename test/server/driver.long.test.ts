@@ -8,6 +8,7 @@ import { expect, jest, test } from '@jest/globals';
 import { DEFAULT_SERVER_SETTINGS } from '../../src/core/protocol/server-context.js';
 import { Operation, Result } from '../../src/core/common/operation.js';
 import { OperationKind } from '../../src/core/common/operation-kinds.js';
+import { PrepareAck } from '../../src/core/protocol/messages.js';
 import { LogReplay } from '../../src/core/server/log-replay.js';
 import { Code } from '../../src/core/common/codes.js';
 import { causalStores } from '../../src/core/protocol/causal-record.js';
@@ -173,6 +174,25 @@ test.each([
     await end();
   },
 );
+
+test('acknowledgements wait in order while the storage engine is far behind (R1)', async () => {
+  const { driver, network, store, end } = await driven();
+  const untilTick = (): Promise<void> => new Promise((resolve) => (driver.onTick = resolve));
+  const overlay = jest.spyOn(store, 'overlayBytes', 'get').mockReturnValue(2 ** 29);
+  const acks = [1, 2].map((upTo) => new PrepareAck(0, 1, upTo, 0));
+  driver.start();
+  driver.registered(viewOf(1, rowOf(1, [1]), [1]));
+  driver.sendAfter(2, acks[0]!);
+  network.toLeader.mockClear();
+  // Heartbeats continue.
+  while (network.toLeader.mock.calls.length < 3) await untilTick();
+  expect(network.send).not.toHaveBeenCalled();
+  overlay.mockRestore();
+  driver.sendAfter(2, acks[1]!);
+  while (network.send.mock.calls.length < 2) await untilTick();
+  expect(network.send.mock.calls).toEqual(acks.map((ack) => [2, ack]));
+  await end();
+});
 
 test('answers to writes wait while compactions are behind, and those to reads do not', async () => {
   const { driver, store, end } = await driven();

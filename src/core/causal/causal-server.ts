@@ -427,11 +427,6 @@ export class CausalServer {
     this.writes.onDurable(number);
   }
 
-  /** Call when `CopyPace` may admit parts that it has held back. */
-  resumeCopies(): void {
-    this.sync.resume();
-  }
-
   /** Call at the end of a batch of inputs. */
   flush(): void {
     this.gossip.flush();

@@ -141,8 +141,6 @@ export class RecordComparison {
   /** The digest that is being answered, at most one for each server and bucket. */
   private readonly reading = new Map<string, CausalDigest>();
   private startsLeft = STARTS_PER_TICK;
-  /** False while no waiting part can be sent. Thousands may wait while a move is paused. */
-  private mayPull = false;
   /** Stamps are in the heads of values. Only damaged buckets are read whole, to find more. */
   private readonly heads: SharedWalks;
   private readonly wholes: SharedWalks;
@@ -174,37 +172,29 @@ export class RecordComparison {
     }
     this.heads.flush();
     this.wholes.flush();
-    if (this.waiting.size === 0 || !this.mayPull) return;
-    this.mayPull = false;
+    if (this.waiting.size === 0 || this.host.copies.mustWait) return;
     const parts = new Map<Ordinal, number>();
     for (const { asked, with: server } of this.rounds.values()) {
       if (asked?.type === 'causalPull') parts.set(server, (parts.get(server) ?? 0) + 1);
     }
     for (const [round, bucket] of this.waiting) {
       const count = parts.get(round.with) ?? 0;
-      const isStopped = this.rounds.get(bucket.id) !== round;
-      if (!isStopped && count >= this.mostParts(round.work!, bucket.id)) continue;
+      if (count >= MOST_PARTS || this.mustQueue(round, bucket.id, count)) continue;
       this.waiting.delete(round);
-      if (isStopped) continue;
+      if (this.rounds.get(bucket.id) !== round) continue;
       parts.set(round.with, count + 1);
       this.pull(round, round.work!, bucket);
     }
   }
 
-  /** Makes the next `flush` send the waiting parts that may be sent. */
-  resume(): void {
-    this.mayPull = true;
-  }
-
-  /** The next part waits while this many are under way with its server. */
-  private mostParts({ wanted, wantedTo }: Work, bucket: BucketId): number {
-    const { view, self, copies, settings } = this.host;
-    const row = view.rows[bucket];
-    if (row === undefined || wantedTo >= wanted.length) return MOST_PARTS;
-    if (!copies.admits(row)) return 0;
-    // A learner fetches whole buckets. Neither a rate limit nor a lack of space can stop a part
-    // that is under way.
-    return row.replicas.includes(self) ? MOST_PARTS : settings.transfersAtOnce;
+  /**
+   * True if a learner has enough parts under way with the round's server. It fetches whole buckets,
+   * and a lack of disk space stops only the parts that it has not requested yet (M4).
+   */
+  private mustQueue({ work }: Round, bucket: BucketId, underWay: number): boolean {
+    const { view, self, settings } = this.host;
+    if (underWay < settings.transfersAtOnce || work!.wantedTo >= work!.wanted.length) return false;
+    return view.rows[bucket]?.replicas.includes(self) === false;
   }
 
   /** The first range is small, because comparisons of all other buckets may be about to begin. */
@@ -217,7 +207,6 @@ export class RecordComparison {
   private pullSoon(round: Round, bucket: CausalBucket): void {
     round.asked = null;
     this.waiting.set(round, bucket);
-    this.resume();
   }
 
   /** Fetches what we lack from `from`, and sends it what it lacks. */
@@ -262,7 +251,6 @@ export class RecordComparison {
     const { now, settings } = this.host;
     const patienceMs = settings.resendMs * 2 ** ATTEMPTS;
     this.startsLeft = STARTS_PER_TICK;
-    this.resume();
     for (const [bucket, atMs] of this.answeredMs) {
       if (now - atMs >= patienceMs) this.answeredMs.delete(bucket);
     }
@@ -404,10 +392,10 @@ export class RecordComparison {
     if (round === null || work === null || theirs === null || message.part !== round.part) return;
     if (this.waiting.has(round)) return;
     if (this.intake.waitsForSpace(bucket.id)) return this.stop(bucket.id);
-    this.resume();
     const isWhole = hasAll(this.host.view, theirs.known, round.known);
     const change = this.changeBy(this.admit(round, message, bucket), theirs.known, work, bucket);
-    this.count(bucket.id, message.records);
+    const bytes = change.records.reduce((sum, record) => sum + recordWireBytes(record), 0);
+    this.host.copies.onStored(bytes, change.records.length);
     round.isRefused ||= message.isRefused;
     work.wantedTo += message.keys;
     const isDone = work.wantedTo >= work.wanted.length && isShown(work);
@@ -438,12 +426,6 @@ export class RecordComparison {
     this.callbacks.change(bucket, { ...change, known: theirs.known, horizon, former });
     this.rounds.delete(bucket.id);
     this.callbacks.onSynced(bucket, from, isWhole, theirs.known.size === 0);
-  }
-
-  private count(bucket: BucketId, records: readonly CausalRecord[]): void {
-    const row = this.host.view.rows[bucket];
-    const bytes = records.reduce((sum, record) => sum + recordWireBytes(record), 0);
-    if (row !== undefined) this.host.copies.onCopied(row, bytes, records.length);
   }
 
   /** Returns the records of the first keys. `skipsValues`: only the tombstones among them. */

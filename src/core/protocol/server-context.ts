@@ -167,16 +167,16 @@ export interface Commits {
   flushLater(lanes: { flush(): void }): void;
 }
 
-/** See `CopyPace`. */
-export interface CopyPacing {
-  /** True if further records of the log may be requested now. */
-  admits(row: LogRow): boolean;
-  /** Call when requested records are stored. `deletes`: own records that the copy has removed. */
-  onCopied(row: LogRow, bytes: number, records: number, deletes?: number): void;
+/** See `CopiedRecords`. */
+export interface Copies {
+  /** True while no further records may be requested, because the storage engine is behind. */
+  readonly mustWait: boolean;
+  /** Call when requested records are stored. */
+  onStored(bytes: number, records: number): void;
 }
 
 export interface ServerParts {
-  readonly copies: CopyPacing;
+  readonly copies: Copies;
   readonly commits: Commits;
   readonly requests: Requests;
   readonly peers: Peers;

@@ -6,7 +6,7 @@ import { DamagedBucket, damageMark, endOfPage, fingerprintIn } from '../protocol
 import { isBefore } from '../records/range-lists.js';
 import { rowOf } from '../view/log-layout.js';
 import { isMoveTo } from '../view/slow-members.js';
-import { isNewTo, isUp, type LogRow } from '../view/view.js';
+import { isNewTo, isUp, type LogRow, movesWait } from '../view/view.js';
 import type { CatchUpReceiver } from './catch-up-receiver.js';
 import { hasWritten, PAGE_RECORDS } from './donor.js';
 import type { ReplicaState } from './replica-state.js';
@@ -249,14 +249,15 @@ export class Backfill {
 
   /** Sends the next request of each scan that may continue. */
   advanceAll(): void {
-    const { now, diskSpace, self, settings, copies } = this.host;
-    if (diskSpace.isFull(self)) return;
+    const { now, view, diskSpace, self, settings, throttle, copies } = this.host;
+    if (diskSpace.isFull(self) || copies.mustWait) return;
     const idle = Array.from(this.passes).filter((one) => !one.pending && !one.waitsForDisk);
     let running = this.passes.size - idle.length;
     for (const pass of idle) {
       if (running >= settings.transfersAtOnce) return;
       if (now < pass.retryMs || pass.reached !== null || !this.continues(pass)) continue;
-      if (this.lacksSpace(pass) || !copies.admits(this.rowOf(pass.first))) continue;
+      if (this.lacksSpace(pass)) continue;
+      if (this.isMove(pass.first) && (movesWait(view) || throttle.left < 0)) continue;
       if (pass.own === null) this.readOwn(pass);
       else if (!this.request(pass)) continue;
       running += 1;
@@ -387,7 +388,7 @@ export class Backfill {
   }
 
   private apply(pass: Pass, { end, records, matches, damaged }: CopyPage): void {
-    const { store, copies, outbox } = this.host;
+    const { store, throttle, view, outbox } = this.host;
     const { first, byBucket } = pass;
     const own = pass.own!;
     const covered = own.keys.filter((key) => isBefore(key, end));
@@ -437,7 +438,8 @@ export class Backfill {
     if (pass.pages % PAGES_IN_TURN === 0) {
       pass.turn = (pass.pages / PAGES_IN_TURN) % Math.max(1, this.donorsOf(pass).length - 1);
     }
-    copies.onCopied(this.rowOf(first), bytes, records.length, gone.size);
+    if (this.isMove(first)) throttle.charge(bytes, records.length, view.parameters);
+    this.host.copies.onStored(bytes, records.length + gone.size);
   }
 
   /**

@@ -8,7 +8,7 @@ import { ColdMessages } from '../causal/cold-messages.js';
 import { Fetches } from '../protocol/fetches.js';
 import { isCausal } from '../protocol/causal-messages.js';
 import { TransactionRouter } from '../transactions/transaction-router.js';
-import { CopyPace } from './copy-pace.js';
+import { CopiedRecords } from './copied-records.js';
 import { EarlyMessages } from '../replication/early-messages.js';
 import { FullDisks } from '../common/full-disks.js';
 import type { Environment, PlaceId, ServerSettings } from '../protocol/server-context.js';
@@ -109,10 +109,7 @@ export class StorageServer implements Environment {
   readonly pace: PaceMonitor;
   readonly causal: CausalServer;
   readonly throttle: TransferThrottle;
-  readonly copies: CopyPace = new CopyPace(this, () => {
-    this.backfill.advanceAll();
-    this.causal.resumeCopies();
-  });
+  readonly copies: CopiedRecords = new CopiedRecords(this, () => this.backfill.advanceAll());
   readonly history: ChangeHistory;
   readonly commits: TransactionRouter;
   readonly caches: CacheBudget;

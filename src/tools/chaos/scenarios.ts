@@ -110,10 +110,13 @@ export function kills(forMs: number): Scenario {
       await victim.kill();
       coverage.count(`fault kill of ${victim === cluster.leader ? 'the view leader' : 'a server'}`);
       say(`kill -9 ${victim.name}, back in ${backMs.toFixed(0)} ms`);
+      // Starting servers need the view leader. As the only running process it would be killed again
+      // as soon as it is ready, and they would never start.
+      const needed = victim === cluster.leader ? [...restarts] : [];
       const restart = async (): Promise<void> => {
         await pause(backMs);
         victim.spawn(victim === cluster.leader ? listen : []);
-        await victim.ready();
+        await Promise.all([victim.ready(), ...needed]);
         running.add(victim);
       };
       restarts.push(restart());
