@@ -247,7 +247,9 @@ program
   .command('job-backlog')
   .description('jobs of BullMQ pass through a standing backlog; nothing may grow')
   .option('--jobs <n>', 'how many; the backlog has a tenth of them', Number, ALL_JOBS)
-  .action(({ jobs }: { jobs: number }) => run((cluster) => standingBacklog(cluster, jobs, say)));
+  .action(({ jobs }: { jobs: number }) =>
+    withClusters((create) => standingBacklog(create, jobs, say), sayKept),
+  );
 program
   .command('etcd')
   .description("random requests and watches of etcd's API under kills, pauses and a join")
