@@ -224,7 +224,8 @@ function commitStalls({ rows }: View, { reports, isLive }: StatusInputs): [Ordin
 }
 
 /** Names slow servers, the evidence, and the effect (H2). */
-function slowServers({ members, rows }: View, { isShortOfCpu }: StatusInputs): string[] {
+function slowServers(view: View, inputs: StatusInputs): string[] {
+  const { members, rows } = view;
   return Array.from(members.values()).flatMap((member) => {
     const slowness = slownessOf(member);
     if (slowness === undefined) return [];
@@ -235,11 +236,26 @@ function slowServers({ members, rows }: View, { isShortOfCpu }: StatusInputs): s
         : `writes to ${needed} buckets wait for it, because they have too few other replicas`;
     const end = `it counts as healthy when it has kept up for ${probationMs(slowness) / 1000} s`;
     const hint =
-      cpuAdvice([member.ordinal], isShortOfCpu) ??
+      linkAdvice(member.ordinal, view, inputs) ??
+      cpuAdvice([member.ordinal], inputs.isShortOfCpu) ??
       'check its disk, CPU and network; if it is only far away, and writes should wait for it: ' +
         '`kvs-client settings set slow-after=off`';
     return [`${describeSlow(member, slowness)}; ${effect}; ${end}; ${hint}`];
   });
+}
+
+/**
+ * Returns the advice if a slow server and another secondary receive nothing from each other. A cut
+ * link can first look like slowness. The slow server then leads no log, so `Reachability` may never
+ * hear of that link.
+ */
+function linkAdvice(slow: Ordinal, view: View, inputs: StatusInputs): string | null {
+  const misses = (server: Ordinal, other: Ordinal): boolean =>
+    inputs.isLive(server) && inputs.reports.get(server)?.heard.includes(other) === false;
+  const other = otherSecondaries(view, slow).find((one) => misses(one, slow) && misses(slow, one));
+  if (other === undefined) return null;
+  const advice = cpuAdvice([slow, other], inputs.isShortOfCpu) ?? 'check the network between them';
+  return `servers ${slow} and ${other} cannot reach each other: ${advice}`;
 }
 
 /** Warns of a move that makes no progress, whatever the cause (M1). */

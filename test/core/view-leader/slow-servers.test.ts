@@ -37,6 +37,19 @@ describe.each([
   });
 });
 
+test('the warning about a slow server names a cut link to another secondary (U4)', () => {
+  const harness = founded(3, { slowAfterMs: 40 });
+  reportSlow(harness, 2);
+  const [primary, other] = harness.logs()[0]!.replicas as [number, number];
+  const warning = (heardBy1: number[]): string | undefined => {
+    harness.heard.set(1, heardBy1).set(other, [primary]).set(primary, [1, other]);
+    harness.pass(500);
+    return harness.leader.status(harness.now).warnings.find((text) => text.includes('is slow'));
+  };
+  expect(warning([primary])).toContain(`servers 1 and ${other} cannot reach each other: check`);
+  expect(warning([primary, other])).toContain('check its disk');
+});
+
 test('a server that stays slow can be drained, and keeps its copies until others are in sync', () => {
   const harness = pairs();
   reportSlow(harness, 2);
