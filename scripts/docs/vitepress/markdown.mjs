@@ -19,7 +19,8 @@ function config({ renderer: { rules } }) {
   rules.code_inline = (...args) =>
     code(...args)
       .replace('<code', '<code v-pre')
-      .replace(/\b\/\b|(?<=[a-z])_\B/g, '$&<wbr>');
+      .replace(/\b\/\b|(?<=[a-z])_\B/g, '$&<wbr>')
+      .replace(/(?<=[> ])--?[a-z]+/g, '<span class="option">$&</span>');
   // A picture follows the theme of the system, and would ignore the switch of the site.
   rules.html_block = (...args) =>
     html(...args).replace(
@@ -29,5 +30,8 @@ function config({ renderer: { rules } }) {
     );
 }
 
+// The comments of the default dark theme have too little contrast.
+const theme = { light: 'github-light', dark: 'github-dark-default' };
+
 // `attrs` would read a hash tag such as {ann} as an attribute.
-export const markdown = { anchor: { slugify }, attrs: { disable: true }, config };
+export const markdown = { anchor: { slugify }, attrs: { disable: true }, theme, config };
