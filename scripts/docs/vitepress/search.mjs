@@ -13,12 +13,13 @@ export const miniSearch = {
       const query = text
         .replace(/time to live/i, 'ttl expiry')
         .replace(/get(?:ting)? started|quick ?start|tutorial/i, 'install first')
+        .replace(/\bram\b/i, 'memory')
         .replace(/performance/i, '$& benchmarks');
       return query.match(word) ?? [];
     },
     // Drops the filler words of questions, and the s of a plural.
     processTerm: (term) =>
-      /^(?:an?|and|are|can|do|does|for|how|i|in|is|it|my|of|on|the|to|what|with)$/i.test(term)
+      /^(?:an?|and|are|can|do|does|for|how|i|in|is|it|much|my|of|on|the|to|what|with)$/i.test(term)
         ? null
         : term.toLowerCase().replace(/(?<=\w{2}[^s])s$/, ''),
   },
