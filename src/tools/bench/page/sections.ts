@@ -104,7 +104,7 @@ can return a write that no replica has yet.`,
   },
   bullmq: {
     notes: `Each worker process has a concurrency of 16, and runs empty jobs of 100 bytes from a
-backlog. Each must run exactly once. In the last row, another process adds single jobs for an idle
+backlog. Each must run exactly once. For the p50, another process adds single jobs for an idle
 worker. PostgreSQL is one server that flushes each commit. Valkey has \`appendfsync always\` and two
 replicas, for which BullMQ does not wait.`,
     table: ['perSecond', 'p50Ms', 'serverMicroseconds', 'clientMicroseconds'],
