@@ -65,8 +65,8 @@ const FORWARD_AGAIN_MS = 50;
  */
 const OVERLAY_BYTES = 64 * 1024 * 1024;
 /**
- * With more unwritten bytes, messages to other servers wait as they do for a slow write-ahead log.
- * That stops replication and gossip to this server, whose disk may be slower than the senders'.
+ * With more unwritten bytes, acknowledgements and other messages of `sendAfter` are dropped, as a
+ * network may drop them. That stops replication and gossip to a server with a slower disk.
  */
 const MOST_OVERLAY_BYTES = 4 * OVERLAY_BYTES;
 
@@ -159,8 +159,6 @@ export class Driver implements Outbox {
    * durable. Messages that wait for older group commits are kept by the callbacks of those commits.
    */
   private held: Held | null = null;
-  /** Messages to other servers that wait for the storage engine, in order. */
-  private readonly unsent: [Ordinal, PeerMessage][] = [];
   private flushing = false;
   private running = false;
   /** Inputs that arrived while the state machine was running. */
@@ -400,13 +398,9 @@ export class Driver implements Outbox {
 
   private say(to: Ordinal, message: PeerMessage | SelfMessage, now: number): void {
     if (to === this.machine.self) this.machine.durable(message, now, this);
-    else if (this.unsent.length > 0 || this.isFarBehind)
-      this.unsent.push([to, message as PeerMessage]);
-    else this.network.send(to, message as PeerMessage);
-  }
-
-  private get isFarBehind(): boolean {
-    return this.storage.store.overlayBytes > MOST_OVERLAY_BYTES;
+    else if (this.storage.store.overlayBytes <= MOST_OVERLAY_BYTES) {
+      this.network.send(to, message as PeerMessage);
+    }
   }
 
   toLeader(message: LeaderMessage): void {
@@ -624,7 +618,6 @@ export class Driver implements Outbox {
   private tick(): void {
     this.run((now) => {
       this.machine.readWall(Date.now(), now);
-      if (!this.isFarBehind) for (const held of this.unsent.splice(0)) this.send(...held);
       this.load.tick(now);
       this.machine.disk = this.storage.use;
       this.machine.isBusy = this.load.isBusy;

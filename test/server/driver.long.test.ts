@@ -175,7 +175,7 @@ test.each([
   },
 );
 
-test('acknowledgements wait in order while the storage engine is far behind (R1)', async () => {
+test('acknowledgements are dropped while the storage engine is far behind (R1)', async () => {
   const { driver, network, store, end } = await driven();
   const untilTick = (): Promise<void> => new Promise((resolve) => (driver.onTick = resolve));
   const overlay = jest.spyOn(store, 'overlayBytes', 'get').mockReturnValue(2 ** 29);
@@ -189,8 +189,8 @@ test('acknowledgements wait in order while the storage engine is far behind (R1)
   expect(network.send).not.toHaveBeenCalled();
   overlay.mockRestore();
   driver.sendAfter(2, acks[1]!);
-  while (network.send.mock.calls.length < 2) await untilTick();
-  expect(network.send.mock.calls).toEqual(acks.map((ack) => [2, ack]));
+  while (network.send.mock.calls.length === 0) await untilTick();
+  expect(network.send.mock.calls).toEqual([[2, acks[1]]]);
   await end();
 });
 
