@@ -65,8 +65,8 @@ const FORWARD_AGAIN_MS = 50;
  */
 const OVERLAY_BYTES = 64 * 1024 * 1024;
 /**
- * With more unwritten bytes, acknowledgements and other messages of `sendAfter` are dropped, as a
- * network may drop them. That stops replication and gossip to a server with a slower disk.
+ * With more unwritten bytes, votes and the messages of `sendAfter` are dropped, as a network may
+ * drop them. That stops transactions, replication and gossip to a server with a slower disk.
  */
 const MOST_OVERLAY_BYTES = 4 * OVERLAY_BYTES;
 
@@ -357,7 +357,7 @@ export class Driver implements Outbox {
   // The methods of `Outbox`, through which the state machine sends and persists.
 
   send(to: Ordinal, message: PeerMessage): void {
-    this.network.send(to, message);
+    if (message.type !== 'vote' || !this.isFarBehind) this.network.send(to, message);
   }
 
   persist(record: LogRecord): void {
@@ -398,9 +398,7 @@ export class Driver implements Outbox {
 
   private say(to: Ordinal, message: PeerMessage | SelfMessage, now: number): void {
     if (to === this.machine.self) this.machine.durable(message, now, this);
-    else if (this.storage.store.overlayBytes <= MOST_OVERLAY_BYTES) {
-      this.network.send(to, message as PeerMessage);
-    }
+    else if (!this.isFarBehind) this.network.send(to, message as PeerMessage);
   }
 
   toLeader(message: LeaderMessage): void {
@@ -419,6 +417,10 @@ export class Driver implements Outbox {
   /** True if too much data waits to be written. */
   get isBehind(): boolean {
     return this.storage.store.overlayBytes > OVERLAY_BYTES;
+  }
+
+  private get isFarBehind(): boolean {
+    return this.storage.store.overlayBytes > MOST_OVERLAY_BYTES;
   }
 
   answer(request: number, result: Result): void {
