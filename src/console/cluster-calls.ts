@@ -93,11 +93,13 @@ async function readStatus(client: ApiClient) {
 async function readCluster(client: ApiClient, user: string): Promise<ClusterReport> {
   const { findings, view, ageMs } = await look(client);
   const { answer, up, down } = findings;
-  const hasSizes = findings.leaderProblem === '' && answer.partial !== true;
+  const isPartial = (answer.partial ?? view.parameters.partial) === true;
+  const hasSizes = findings.leaderProblem === '' && !isPartial;
   const nameOf = machinesOf(answer);
   const sizes = new Map(answer.namespaces.map(({ name, ...size }) => [name, size]));
   return {
     user,
+    isPartial,
     ageMs,
     clusterId: answer.clusterId,
     epoch: answer.epoch,
@@ -107,7 +109,7 @@ async function readCluster(client: ApiClient, user: string): Promise<ClusterRepo
     warnings: warningsOf(findings),
     up,
     down,
-    records: isCounted(findings) ? answer.records : null,
+    records: isCounted(findings) && !(isPartial && sizes.size === 0) ? answer.records : null,
     backupMs: answer.backupMs,
     underReplicated: answer.underReplicated,
     unavailable: withoutReads(findings),

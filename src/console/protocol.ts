@@ -89,6 +89,8 @@ export interface BucketSet {
 export interface ClusterReport {
   /** '' without certificates. */
   readonly user: string;
+  /** True if the user sees only its own namespaces, and no other sizes and no reasons. */
+  readonly isPartial: boolean;
   /** Age of the last known view, from which the report is derived; null if it is current. */
   readonly ageMs: number | null;
   readonly clusterId: string;
@@ -100,7 +102,7 @@ export interface ClusterReport {
   readonly warnings: readonly string[];
   readonly up: number;
   readonly down: number;
-  /** Null while the view leader does not answer. */
+  /** Null while the view leader does not answer, or if the user may see no namespace's size. */
   readonly records: number | null;
   /** Instant of the last good backup, in ms since 1970; 0: there was none. */
   readonly backupMs: number;

@@ -59,6 +59,11 @@ test('the steps of a move are separate sentences, and are routine', () => {
   ]);
 });
 
+test.each(['got permissions', 'is an administrator now', 'is bound to namespace a'])(
+  'the event "ann %s" does not begin with the name, which would get a capital',
+  (change) => expect(sentences(`ann ${change}`)).toEqual([`user ann ${change}`]),
+);
+
 test('a rolling restart is two events', () => {
   const reasons = [1, 2, 3].flatMap((at) => [
     `server ${at} was stopped cleanly`,

@@ -119,6 +119,7 @@ function optionsOf(
       {
         ...axis,
         size: 26,
+        gap: 9,
         space: 80,
         incrs: [3, 6, 12, 24, 60].map((points) => points * POINT_MS),
         grid: { show: false },

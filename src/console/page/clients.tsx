@@ -47,7 +47,10 @@ export function ClientsPage({ cluster, query }: PageProps) {
         </>
       ) : (
         <Card title="Locks and leases">
-          <Empty>Locks and leases are kept in ordered namespaces, and this cluster has none.</Empty>
+          <Empty>
+            Locks and leases are kept in ordered namespaces, and{' '}
+            {cluster.isPartial ? 'this user has access to none' : 'this cluster has none'}.
+          </Empty>
         </Card>
       )}
       <Watches clients={clients} hasUsers={hasUsers} />
@@ -188,9 +191,7 @@ function SlowOperations({ clients, hasUsers }: ClientsProps) {
         {one.operation} {one.code !== 'OK' && <Badge level="warning">{one.code}</Badge>}
       </td>
       <td>{one.namespace}</td>
-      <td class="text">
-        <code class="data">{one.key}</code>
-      </td>
+      <td class="text">{one.key === '' ? '–' : <code class="data">{one.key}</code>}</td>
       {hasUsers && <td>{one.user}</td>}
       <td class="text">
         <span>{one.step}</span>

@@ -71,7 +71,7 @@ function EventRow({ text, detail, isRoutine, reasons }: ClusterEvent) {
       </span>
       {reasons.length === 1 ? (
         <span>
-          {sentence} <span class="note">{detail}</span>
+          {sentence} {detail !== '' && <span class="note">{detail}</span>}
         </span>
       ) : (
         <details onToggle={(event) => setOpen(event.currentTarget.open)}>

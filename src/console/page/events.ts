@@ -24,6 +24,8 @@ const SENTENCES: readonly (readonly [reason: RegExp, sentence: string, isStep?: 
   [/^buckets have new logs$/, 'buckets got new logs', true],
   [/^founded with/, 'the cluster was founded with'],
   [/^rebalance (\w+)$/, 'data movement was $1'],
+  // A sentence must not begin with a name, whose first letter would become a capital.
+  [/^\S+ (?:(?:got|lost) permissions$|is an administrator|is (?:not )?bound )/, 'user $&'],
   [/^((?:namespace|user|token) .*) (created|deleted|removed|revoked)$/, '$1 was $2'],
 ];
 const PLURALS: Readonly<Record<string, string>> = {

@@ -37,6 +37,11 @@ export function capitalized(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
+/** Leaves out the middle of a long key, which would otherwise fill the list. */
+export function shortened(key: string): string {
+  return key.replace(/^(.{80}).{10,}(.{40})$/su, '$1…$2');
+}
+
 /** Replaces the ids of servers by their numbers, which commands accept as well. */
 export function withNumbers(text: string, servers: readonly ServerRow[]): string {
   return text

@@ -3,6 +3,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { plural, size } from '../../runtime/units.js';
 import type { NamespaceRow } from '../protocol.js';
 import { useCall } from './api.js';
+import { shortened } from './format.js';
 import { KeyEditor } from './key-editor.js';
 import { LiveChanges } from './live-changes.js';
 import { Badge, Card, Empty, Meter, Note, Refused } from './parts.js';
@@ -67,8 +68,8 @@ function NamespaceLink({ space, isCurrent }: { space: NamespaceRow; isCurrent: b
       </span>
       {space.size && (
         <span class="muted">
-          {plural(records, 'record')}, {size(bytes)}
-          {maxBytes > 0 && ` of ${size(maxBytes)}`}
+          {plural(records, 'record')}, <span class="amount">{size(bytes)}</span>{' '}
+          {maxBytes > 0 && <span class="amount">of {size(maxBytes)}</span>}
         </span>
       )}
       {maxBytes > 0 && <Meter share={share} color={`var(--${level})`} />}
@@ -201,9 +202,4 @@ function moveFocus(event: KeyboardEvent): void {
   const link = targets[event.key]?.querySelector('a');
   link?.focus();
   if (link) event.preventDefault();
-}
-
-/** Leaves out the middle of a long key, which would otherwise fill the list. */
-function shortened(key: string): string {
-  return key.replace(/^(.{80}).{10,}(.{40})$/su, '$1…$2');
 }

@@ -2,7 +2,7 @@ import { useEffect, useState } from 'preact/hooks';
 
 import type { CallRefusal, ChangeLine, ChangesRequest } from '../protocol.js';
 import { followChanges, refusalOf } from './api.js';
-import { clockTime } from './format.js';
+import { clockTime, shortened } from './format.js';
 import { Badge, Card, Empty, Refused, ValueExcerpt } from './parts.js';
 import { linkTo } from './route.js';
 
@@ -82,7 +82,7 @@ function ChangeRow({ row, request }: { row: Row; request: ChangesRequest }) {
     <li>
       <time class="muted">{clockTime(row.atMs)}</time>
       <a class="data" tabIndex={-1} href={linkTo('keys', { ...request, key: row.key })}>
-        {row.key}
+        {shortened(row.key)}
       </a>
       <span>{row.value ? <ValueExcerpt value={row.value} /> : <em class="bad">deleted</em>}</span>
     </li>

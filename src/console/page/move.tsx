@@ -6,7 +6,15 @@ import { call, useAction } from './api.js';
 import { useColors } from './colors.js';
 import { causesOf } from './epochs.js';
 import type { ClusterEvent } from './events.js';
-import { capitalized, clockTime, duration, isOut, serversText, withNumbers } from './format.js';
+import {
+  capitalized,
+  clockTime,
+  duration,
+  isAnswering,
+  isOut,
+  serversText,
+  withNumbers,
+} from './format.js';
 import { Badge, Card, Facts, Meter, Note, Refused, ServerName, Table } from './parts.js';
 
 const PHASES: Readonly<Record<string, string>> = {
@@ -53,6 +61,7 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
   const state = isChecking ? 'Checking copies' : paused ? 'Paused' : waits ? 'Waiting' : moving;
   // While joins are gathered, the counts are still those of the former change.
   const hasCounts = number > 0 && phase !== 'waiting';
+  const causes = cluster.isPartial ? [] : causesOf(number, epochs);
   const hasWork = phase !== 'blocked' && move.replicasPlanned + move.recordsPlanned > 0;
   return (
     <Card
@@ -73,10 +82,10 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
     >
       <Refused refusal={action.refusal} />
       {!runs && <Note>All data is placed as planned.</Note>}
-      {hasCounts && <Why cluster={cluster} causes={causesOf(number, epochs)} />}
+      {hasCounts && <Why cluster={cluster} causes={causes} isHeld={paused || waits} />}
       {isChecking && <Check move={move} />}
       {hasCounts && runs && hasWork && !isChecking && <Progress move={move} />}
-      {hasCounts && !runs && <Result move={move} />}
+      {hasCounts && !runs && !cluster.isPartial && <Result move={move} />}
       {runs && waitsFor !== '' && !isChecking && (
         <p class="waits">
           <strong>The move is waiting.</strong>{' '}
@@ -89,8 +98,9 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
   );
 }
 
-function Why({ cluster, causes }: { cluster: ClusterReport; causes: readonly ClusterEvent[] }) {
-  const present = cluster.move!.waitsFor === '' ? 'Data moves' : 'Data has to move';
+function Why(props: { cluster: ClusterReport; causes: readonly ClusterEvent[]; isHeld: boolean }) {
+  const { cluster, causes, isHeld } = props;
+  const present = !isHeld && cluster.move!.waitsFor === '' ? 'Data moves' : 'Data has to move';
   const subject = isMoving(cluster) ? present : 'Data last moved';
   const last = causes.at(-1)?.reasons.at(-1)!.epoch;
   if (last === undefined)
@@ -109,6 +119,11 @@ function Progress({ move }: { move: MoveReport }) {
   const { replicasMoved, replicasPlanned, bytesMoved, bytesPlanned, secondsLeft, rateBytes } = move;
   const share = bytesPlanned > 0 ? bytesMoved / bytesPlanned : replicasMoved / replicasPlanned;
   const percent = Math.floor(100 * Math.min(1, share || 0));
+  // The totals are 0 until the senders have counted, and for a user that may not see them.
+  const amounts = [
+    ['Records', `${count(move.recordsMoved)} of ${count(move.recordsPlanned)}`],
+    ['Size', `${size(bytesMoved)} of ${size(bytesPlanned)}`],
+  ] as const;
   return (
     <>
       <div class="progress" role="progressbar" aria-label="Moved data" aria-valuenow={percent}>
@@ -118,8 +133,7 @@ function Progress({ move }: { move: MoveReport }) {
       <Facts
         facts={[
           ['Copies finished', `${count(replicasMoved)} of ${count(replicasPlanned)}`],
-          ['Records', `${count(move.recordsMoved)} of ${count(move.recordsPlanned)}`],
-          ['Size', `${size(bytesMoved)} of ${size(bytesPlanned)}`],
+          ...(move.recordsPlanned > 0 ? amounts : []),
           ['Time left', secondsLeft < 0 ? 'unknown' : duration(1000 * Math.ceil(secondsLeft))],
           ...(rateBytes > 0 ? [['Limit per server', `${size(rateBytes)}/s`] as const] : []),
         ]}
@@ -159,7 +173,7 @@ function Result({ move }: { move: MoveReport }) {
   );
 }
 
-/** The servers that lack buckets, with the primaries that send these. */
+/** The running servers that lack buckets, with the primaries that send these. */
 function Receivers({ cluster: { logs, servers } }: { cluster: ClusterReport }) {
   const colorOf = useColors();
   const rows = servers.flatMap((server) => {
@@ -167,7 +181,7 @@ function Receivers({ cluster: { logs, servers } }: { cluster: ClusterReport }) {
     const due = logs.filter(
       (log) => log.target.includes(ordinal) && !log.replicas.includes(ordinal),
     );
-    if (due.length === 0) return [];
+    if (due.length === 0 || !isAnswering(server.state)) return [];
     const senders = Array.from(new Set(due.map(({ replicas }) => replicas[0]!)));
     const buckets = due.reduce((sum, log) => sum + log.buckets.length, 0);
     return [{ ...server, senders, buckets }];
@@ -188,7 +202,7 @@ function Receivers({ cluster: { logs, servers } }: { cluster: ClusterReport }) {
           <td class="number">{count(buckets)}</td>
           <td class="with-meter">
             <Meter share={recordsGot / recordsToGet} color={colorOf(ordinal)} />
-            {count(recordsGot)} of {count(recordsToGet)}
+            {recordsToGet === 0 ? '–' : `${count(recordsGot)} of ${count(recordsToGet)}`}
           </td>
         </tr>
       ))}

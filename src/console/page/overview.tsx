@@ -23,6 +23,7 @@ const NO_POINTS: readonly LoadPoint[] = [];
 /** The newest points are read again, because their intervals had not finished. */
 const OVERLAP_MS = 15_000;
 const SHOWN_EVENTS = 6;
+const HIDDEN = 'not shown to this user';
 
 export function OverviewPage({ cluster, reload }: PageProps) {
   const load = usePolling('load', 2000, readPoints);
@@ -117,7 +118,8 @@ function Warning({ text, isOpen }: { text: string; isOpen: boolean }) {
 }
 
 function Tiles({ cluster }: { cluster: ClusterReport }) {
-  const { up, down, records, underReplicated, unavailable, servers, logs } = cluster;
+  const { up, down, records, underReplicated, unavailable, servers, logs, isPartial } = cluster;
+  const counted = cluster.namespaces.filter((space) => !isPartial || space.size !== null).length;
   const buckets = logs.reduce((sum, log) => sum + log.buckets.length, 0);
   const stored = servers.reduce((sum, { held }) => sum + (held?.bytes ?? 0), 0);
   const free = servers.flatMap(({ freeBytes }) => freeBytes ?? []);
@@ -138,13 +140,17 @@ function Tiles({ cluster }: { cluster: ClusterReport }) {
     [
       'Records',
       records === null ? '–' : count(records),
-      `in ${plural(cluster.namespaces.length, 'namespace')}`,
+      counted === 0 ? HIDDEN : `in ${plural(counted, 'namespace')}`,
       false,
     ],
     [
       'Size of all copies',
-      records === null ? '–' : size(stored),
-      free.length === 0 ? '' : `${size(Math.min(...free))} free on the fullest disk`,
+      records === null || isPartial ? '–' : size(stored),
+      isPartial
+        ? HIDDEN
+        : free.length === 0
+          ? ''
+          : `${size(Math.min(...free))} free on the fullest disk`,
       false,
     ],
   ] as const;

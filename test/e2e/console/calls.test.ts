@@ -127,7 +127,9 @@ describe('with certificates', () => {
   test('a user has the permissions of the API and no others', async () => {
     await secure.kvs.setr(['public/a', 'secret'].map((key) => ({ key, value: 'v' })));
     const [namespace, key] = ['default', 'public/a'];
-    expect(await reader.call('cluster', {})).toMatchObject({ user: 'reader', up: 1 });
+    const partial = { user: 'reader', up: 1, isPartial: true, records: null };
+    expect(await reader.call('cluster', {})).toMatchObject(partial);
+    expect(await root.call('cluster', {})).toMatchObject({ isPartial: false });
     expect(Object.keys((await reader.call('load', { windowMs: 60_000 })).servers)).toEqual(['1']);
     const listing = await reader.call('keys', { namespace, prefix: 'public/', start: '' });
     expect(listing.rows).toContainEqual({ key, isFolder: false });

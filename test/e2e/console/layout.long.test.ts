@@ -104,6 +104,26 @@ describeWith('chromium')('the layout of the console', () => {
     await names.nth(47).waitFor();
   });
 
+  test('a server that is down is not listed as receiving data', async () => {
+    const page = await open(answersOf(3, 'down'), 'servers');
+    await page.getByRole('table', { name: 'Copies by zone' }).waitFor();
+    expect(await page.getByRole('table', { name: 'Servers that receive data' }).count()).toBe(0);
+  });
+
+  test('sizes that are hidden from a user are not shown as 0', async () => {
+    const answers = answersOf(3, 'moving');
+    const { servers, move } = answers.cluster;
+    const cluster = {
+      ...answers.cluster,
+      isPartial: true,
+      servers: servers.map((server) => ({ ...server, held: null, freeBytes: null })),
+      move: { ...move!, recordsPlanned: 0, recordsMoved: 0, bytesPlanned: 0, bytesMoved: 0 },
+    };
+    const page = await open({ ...answers, cluster }, '');
+    await page.getByText('Servers 1–3 joined').first().waitFor();
+    expect(await page.locator('main').innerText()).not.toMatch(/\b0 B|\b0 of 0|because/);
+  });
+
   test('48 joins are one event, which opens to show its epochs', async () => {
     const page = await open(answersOf(48, 'moving'), '');
     await page.getByText('10.0.0.48').or(page.getByText('Servers 1–48 joined')).first().waitFor();

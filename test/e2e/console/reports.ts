@@ -23,6 +23,7 @@ export function answersOf(size: number, situation: Situation): Answers {
   const isDown = situation === 'down';
   const cluster: ClusterReport = {
     user: 'administrator',
+    isPartial: false,
     ageMs: null,
     clusterId: '0c1f6a52-7d0e-4c6b-9a57-3f1d2b8e4a90',
     epoch: size,
