@@ -35,7 +35,7 @@ export default {
       {
         jsc: {
           parser: { syntax: 'typescript' },
-          target: 'es2023',
+          target: 'es2024',
           transform: { verbatimModuleSyntax: true, useDefineForClassFields: false },
         },
         module: { type: 'es6' },

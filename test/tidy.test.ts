@@ -235,7 +235,7 @@ describe('imports', () => {
     expect(Array.from(targets.keys())).toEqual([]);
   });
 
-  test('no stat of the command line can break a later import on Node.js 20', () => {
+  test('no stat of the command line can break a later import on Node.js 26.1', () => {
     const cli = src.filter(({ path }) => path.startsWith('src/cli/'));
     // A name that ends with a slash is no pipe.
     expect(matches(cli, /[sS]tatSync\((?!name\)|.*STAT_OPTIONS)/, 'text')).toEqual([]);

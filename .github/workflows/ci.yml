@@ -14,13 +14,8 @@ concurrency:
 
 jobs:
   ci:
-    name: Node.js ${{ matrix.node }}
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    strategy:
-      fail-fast: false
-      matrix:
-        node: [20, 24, 26]
     # .ci/install needs Debian and root. The tests mount small disks, create network namespaces
     # with IPv6 addresses, and leave orphans of killed processes, which --init reaps.
     # Their container engines need control groups, and a /tmp that is no overlay.
@@ -38,7 +33,7 @@ jobs:
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v5
         with:
-          node-version: ${{ matrix.node }}
+          node-version: 26
           cache: npm
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -31,7 +31,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - run: make test TEST='storage/(leveldb|engine/)'
       - run: make run
       - uses: actions/upload-artifact@v4
@@ -50,7 +50,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       # Outside of the checkout, which must be clean.
       - uses: actions/download-artifact@v5
         with:

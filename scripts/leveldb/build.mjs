@@ -80,7 +80,7 @@ async function scriptOf(files, key) {
     absWorkingDir: ROOT,
     bundle: true,
     platform: 'node',
-    target: 'node20',
+    target: 'node26',
     banner: { js: "'use strict';" },
     plugins: [{ name: 'patched', setup }],
     logLevel: 'warning',

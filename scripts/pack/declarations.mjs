@@ -16,7 +16,7 @@ function extract(directory, entries) {
   const paths = entries.map((entry) => join(directory, `${entry}.d.ts`));
   const compilerOptions = {
     module: 'preserve',
-    lib: ['es2023'],
+    lib: ['es2025'],
     types: ['node'],
     typeRoots: [join(ROOT, 'node_modules/@types')],
     skipLibCheck: true,

@@ -69,7 +69,7 @@ export async function writeEntry(entry) {
       bundle: true,
       format,
       platform: 'node',
-      target: 'node20',
+      target: 'node26',
       // CommonJS must get the CommonJS form of the client.
       supported: { 'dynamic-import': format === 'esm' },
       plugins: [pluginFor(client)],

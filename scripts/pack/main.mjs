@@ -117,7 +117,7 @@ function addEngines(directory, target) {
 
 async function writeServer(root, declared) {
   const library = { entry: CLIENT, nameFor: () => '@kvsdb/client' };
-  // npm leaves out symbolic links. Without a filter, Node.js 24 ignores `dereference` in folders.
+  // npm leaves out symbolic links. Without a filter, Node.js 26.1 ignores `dereference` in folders.
   const options = { recursive: true, dereference: true, filter: () => true };
   for (const path of ['bin', 'dist/programs', LEVELDB, 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
     cpSync(join(ROOT, path), join(root, path), options);

@@ -104,6 +104,9 @@ const SETTINGS = fields<api.Settings>({
 });
 const LOCATE_OPTIONS = fields<api.LocateOptions>({ ...CALL, namespace: optional(NAME) });
 
+/** The arguments of a method after its omitted options have been filled in. */
+type Given<Args extends unknown[]> = { [At in keyof Args]-?: Exclude<Args[At], undefined> };
+
 /** Returns the administration of a client; `api/admin.ts` documents it. `own`: its namespace. */
 export function adminOf(own: Binding): api.Admin {
   const { stores } = own;
@@ -115,7 +118,7 @@ export function adminOf(own: Binding): api.Admin {
     <Args extends unknown[], T>(
       name: string,
       accepted: Readonly<Record<string, ArgumentCheck>>,
-      run: (...args: Required<Args>) => Promise<T>,
+      run: (...args: Given<Args>) => Promise<T>,
     ) =>
     async (...given: Args): Promise<T> => {
       const kinds = Object.entries({ ...accepted, options: accepted['options'] ?? CALL_OPTIONS });
@@ -129,7 +132,7 @@ export function adminOf(own: Binding): api.Admin {
       });
       return connection.call(
         () => ({ method: `admin.${name}` }),
-        async () => run(...(args as Required<Args>)),
+        async () => run(...(args as Given<Args>)),
       );
     };
   const ask = <M extends LeaderMethod>(

@@ -6,7 +6,6 @@ import { type Operation, refused, type Result } from '../core/common/operation.j
 import { objection } from '../core/view/validate-operation.js';
 import { NO_VIEW } from '../core/view/view.js';
 import { clock } from '../runtime/clock.js';
-import { deferred } from '../runtime/deferred.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { CallOptions } from './api/calls.js';
 import type { TracedCall } from './api/client.js';
@@ -18,7 +17,7 @@ import { abortedError, closedError, onAbort } from './signals.js';
 import { type Timed, Timeout } from './timeout.js';
 import type { ViewSource } from './view-source.js';
 
-const CALLS = tracingChannel<unknown, TracedCall>('kvs:call');
+const CALLS = tracingChannel<TracedCall>('kvs:call');
 
 /** What all handles of a client share: the calls under way, and their shutdown. */
 export class Connection {
@@ -40,7 +39,7 @@ export class Connection {
   /** Number of calls and requests that `close` waits for. */
   private pending = 0;
   private whenIdle: (() => void) | null = null;
-  private readonly ended = deferred<void>();
+  private readonly ended = Promise.withResolvers<void>();
   /** By bucket, so that a read allocates none. */
   private origins: ({ readonly server: Ordinal; readonly origin: Origin } | undefined)[] = [];
 

@@ -6,7 +6,6 @@ import process from 'node:process';
 
 import { Code } from '../core/common/codes.js';
 import { clock, keepingAlive, runFakeTicks, sleep } from '../runtime/clock.js';
-import { deferred } from '../runtime/deferred.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { formatAddress, type SocketRoute } from '../transport/address.js';
 import { LEADER } from './fence.js';
@@ -55,9 +54,9 @@ let compilesUntilMs = -Infinity;
 /** One connection to an owner. It does not keep the process alive. */
 class OwnerLink {
   /** Resolves to the owner when it serves, or to null if the link closes before. */
-  readonly serving = deferred<Owner | null>();
+  readonly serving = Promise.withResolvers<Owner | null>();
   /** Resolves to the failure that the owner has reported, if any. */
-  readonly ended = deferred<KvsError | null>();
+  readonly ended = Promise.withResolvers<KvsError | null>();
   failure: KvsError | null = null;
   /** What the owner does instead of serving. */
   step = 'has not answered';

@@ -9,7 +9,6 @@ import { isUp, protocolOf, type View } from '../core/view/view.js';
 import { ViewLeader } from '../core/view-leader/view-leader.js';
 import { ViewRecovery } from '../core/view-leader/view-recovery.js';
 import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
-import { deferred } from '../runtime/deferred.js';
 import { isLive } from '../transport/discovery/liveness.js';
 import { DiskWatch, type DiskSpaceLevel } from '../runtime/disk-watch.js';
 import { HttpListener, type Site } from '../transport/http-listener.js';
@@ -160,7 +159,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     standalone?.check(
       decodeRecord(await store.read(AbortSignal.timeout(STORE_MS)), store.name).record.view,
     );
-    const { promise: failed, resolve: fail } = deferred<Error>();
+    const { promise: failed, resolve: fail } = Promise.withResolvers<Error>();
     const settings = {
       parameters: parametersOf(options),
       downAfterMs: options.downAfterMs,
@@ -191,7 +190,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       metrics.follow(driver);
       return driver;
     };
-    const started = deferred<Error | null>();
+    const started = Promise.withResolvers<Error | null>();
     let wasServing = false;
     let lookedMs = 0;
     const onFlushed = (): void => {

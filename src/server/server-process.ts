@@ -13,7 +13,6 @@ import type { Alarm } from '../core/protocol/outbox.js';
 import { LogReplay } from '../core/server/log-replay.js';
 import type { Storage } from '../storage/storage.js';
 import { sizeText } from '../core/common/size-text.js';
-import { deferred } from '../runtime/deferred.js';
 import { isLoopback, parseAddress } from '../transport/address.js';
 import { type Handler, senderOf } from '../transport/grpc/method.js';
 import { HttpListener, type HttpPages, type Readiness } from '../transport/http-listener.js';
@@ -294,7 +293,8 @@ export class ServerProcess {
     await this.refuseClone(address);
     const recovered = await this.recover();
     const known = recovered.view ?? view;
-    const { promise: joined, resolve: settle } = deferred<RegistrationRefused | null>();
+    const { promise: joined, resolve: settle } =
+      Promise.withResolvers<RegistrationRefused | null>();
     let joining: Promise<void> = Promise.resolve();
     const run = (ordinal: number, clusterId: string, heartbeatIntervalMs: number): Driver => {
       this.driver ??= this.makeDriver(recovered, ordinal, clusterId, heartbeatIntervalMs);

@@ -8,7 +8,6 @@ import { loadEngine } from '../storage/leveldb.js';
 import { isDamage, StorageError, toError, typedEngineError } from '../storage/storage-error.js';
 import { DamagedTable, openStorage, scaledSettings } from '../storage/storage.js';
 import { LEADER_PORT, parseAddresses } from '../transport/address.js';
-import { deferred } from '../runtime/deferred.js';
 import type { RunningServer, ServerOptions } from './server-process.js';
 import { sized, SIZES_SEED } from '../storage/test-sizes.js';
 
@@ -48,7 +47,7 @@ async function shouldReplace(error: Error, options: ServerOptions): Promise<bool
 
 async function start(options: ServerOptions): Promise<RunningServer> {
   const leaders = parseAddresses(options.leader, LEADER_PORT);
-  const { promise: failed, resolve: end } = deferred<Error>();
+  const { promise: failed, resolve: end } = Promise.withResolvers<Error>();
   const fail = (error: Error): void => {
     if (isDamage(causeOf(error))) suspectTables(join(options.dataDir, ENGINE));
     end(typedEngineError(error));

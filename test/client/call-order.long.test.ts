@@ -13,7 +13,6 @@ import { only, type Step } from '../../src/core/common/ordered.js';
 import { bothOf, NO_CONTEXT } from '../../src/core/common/session-context.js';
 import { FIRST_ORDERED, keyIn } from '../../src/core/view/namespace.js';
 import type { LogRow } from '../../src/core/view/view.js';
-import { deferred } from '../../src/runtime/deferred.js';
 import { toBytes, toText } from '../../src/tools/checkers/history.js';
 import { Prng } from '../../src/tools/checkers/prng.js';
 import { text, threeServers } from '../core/cluster.js';
@@ -165,7 +164,7 @@ describe.each(KINDS)('%s keys', (kind) => {
         epoch: 2,
         replicas: row.replicas.toReversed(),
       }));
-      const { promise: all, resolve } = deferred<void>();
+      const { promise: all, resolve } = Promise.withResolvers<void>();
       const more = (): void => {
         for (let left = random.whole(0, 8); left > 0 && judges.length < 200; left -= 1) {
           if (judges.push(randomCall(caller, random, judges.length, deletes)) !== 100) continue;

@@ -1,6 +1,6 @@
 // Clients that reach a real cluster at one forwarded address, or not at all.
 import { once } from 'node:events';
-import { createServer } from 'node:http2';
+import { createServer, type ServerHttp2Stream } from 'node:http2';
 import { type AddressInfo, connect as connectTcp } from 'node:net';
 import { join } from 'node:path';
 
@@ -49,7 +49,7 @@ const STRANGERS = {
   },
   'lead to another program': async () => {
     const server = createServer().on('stream', (stream, { ':path': path }) => {
-      stream
+      (stream as ServerHttp2Stream)
         .on('error', () => undefined)
         .respond({ ':status': 200, 'content-type': 'application/grpc' });
       if (path!.endsWith('/Exchange')) stream.on('data', ({ length }) => (leakedBytes += length));

@@ -4,7 +4,6 @@ import { expect, test } from '@jest/globals';
 
 import type { ApiClient } from '../../src/console/api-client.js';
 import { CONSOLE_RESOURCES, Sessions } from '../../src/console/sessions.js';
-import { deferred } from '../../src/runtime/deferred.js';
 import { KvsError } from '../../src/runtime/kvs-error.js';
 
 function sessionsWith(idleMs: number, onClose: (token: string) => void = () => undefined) {
@@ -16,7 +15,11 @@ const nothing = (): Promise<void> => Promise.resolve();
 
 test('a session is closed when it is idle, and not during a call', async () => {
   const closed: string[] = [];
-  const [first, second, work] = [deferred<void>(), deferred<void>(), deferred<void>()];
+  const [first, second, work] = [
+    Promise.withResolvers<void>(),
+    Promise.withResolvers<void>(),
+    Promise.withResolvers<void>(),
+  ];
   const sessions = sessionsWith(1, (token) => {
     closed.push(token);
     (token === 'idle' ? first : second).resolve();

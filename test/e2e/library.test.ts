@@ -6,7 +6,6 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
 import { connect, type KvsClient, KvsError } from '../../src/client/index.js';
-import { deferred } from '../../src/runtime/deferred.js';
 import { LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { afterTest } from './support.js';
 
@@ -71,7 +70,7 @@ test('errors of another copy of the library are instances of KvsError', async ()
 test('a lazy client starts while the cluster is down, and reports its connection', async () => {
   const addresses = cluster.leaderAddress;
   const events: string[] = [];
-  const lost = deferred<KvsError>();
+  const lost = Promise.withResolvers<KvsError>();
   kvs.on('disconnect', lost.resolve).on('connect', () => events.push('again'));
   const { leader, servers } = cluster;
   await cluster.killAll();

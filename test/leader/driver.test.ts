@@ -7,7 +7,6 @@ import type { ViewDelta } from '../../src/core/view/view.js';
 import { ViewLeader } from '../../src/core/view-leader/view-leader.js';
 import { LeaderDriver } from '../../src/leader/driver.js';
 import { ElectionDriver } from '../../src/leader/election-driver.js';
-import { deferred } from '../../src/runtime/deferred.js';
 import { KvsError } from '../../src/runtime/kvs-error.js';
 import { makeLogger } from '../../src/runtime/make-logger.js';
 import { PLAIN } from '../../src/transport/security/credentials.js';
@@ -19,14 +18,14 @@ afterEach(() => {
   for (const elected of running.splice(0)) elected.stop();
 });
 
-/** Returns an active view leader whose store rejects every further write with `error`, if any. */
-async function driverThatMeets(error: Error | null, isShared = false) {
+/** Returns an active view leader whose store rejects every further write with `failure`, if any. */
+async function driverThatMeets(failure: Error | null, isShared = false) {
   let value: StoredValue | null = null;
   const store: ViewStore = {
     name: 'memory',
     read: async () => value,
     write: async (expected, bytes) => {
-      if (value !== null && error !== null) throw error;
+      if (value !== null && failure !== null) throw failure;
       if (expected !== (value?.version ?? null)) return null;
       value = { version: String(Number(expected) + 1), bytes };
       return value.version;
@@ -34,7 +33,7 @@ async function driverThatMeets(error: Error | null, isShared = false) {
     close: async () => undefined,
   };
   const failures: Error[] = [];
-  const begun = deferred<LeaderDriver>();
+  const begun = Promise.withResolvers<LeaderDriver>();
   const self = { id: 'id', address: 'host:1' };
   const settings = {
     self,

@@ -1,19 +1,16 @@
 // The recipes of docs/frameworks.md, in fresh projects with the latest version of each framework.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
-import { rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import process from 'node:process';
 
-import { expect, jest, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import { waitFor } from '../../src/embedded/daemon.js';
 import { readOwner } from '../../src/embedded/owner.js';
 import { freePort } from '../../src/tools/harness/free-port.js';
-import { programPath } from '../../src/tools/harness/spawned.js';
 import { afterTest, temporaryDirectory } from '../e2e/support.js';
-import { describeWith } from '../e2e/view-stores/shared.js';
 import { tarballs } from '../support/packages.js';
 
 jest.setTimeout(900_000);
@@ -88,7 +85,7 @@ class Project {
           /^npm_config_|_proxy$|^HOME$|CA_CERTS$/i.test(name),
         ),
       ),
-      PATH: `${dirname(realpathSync(programPath('node24')!))}:${process.env['PATH']}`,
+      PATH: process.env['PATH'],
       PORT: String(port),
       HOST: '127.0.0.1',
       HOSTNAME: '127.0.0.1',
@@ -193,7 +190,7 @@ class Project {
   }
 }
 
-describeWith('node24')('the recipe keeps one count through reloads and restarts', () => {
+describe('the recipe keeps one count through reloads and restarts', () => {
   test('Express, under node --watch and with four workers of pm2', async () => {
     const project = new Project('Express');
     await project.install();

@@ -146,9 +146,7 @@ test.each(['cjs', 'esm'])('a bundle in %s with the server names the remedy', asy
 });
 
 describe.each([
-  ['node20', []],
-  ['node24', []],
-  ['node26', []],
+  ['node', []],
   ['bun', ['--no-install']],
   ['deno', ['run', '--allow-all', '--node-modules-dir=manual', '--no-lock']],
 ])('%s', (runtime, options) => {

@@ -9,7 +9,6 @@ import { isDeepStrictEqual } from 'node:util';
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { DamagedBucket } from '../../src/core/protocol/outbox.js';
-import { deferred } from '../../src/runtime/deferred.js';
 import { DEFAULT_ENGINE_SETTINGS } from '../../src/storage/engine/engine.js';
 import { suspectTables } from '../../src/storage/engine/table-scrub.js';
 import { StorageError, toError, typedEngineError } from '../../src/storage/storage-error.js';
@@ -333,7 +332,7 @@ test('a table that is damaged under a running server ends it, and all later star
   const { last } = await history('a clean stop');
   const path = await temporaryDirectory();
   restore(path, last);
-  const { promise: failure, resolve: onFatal } = deferred<StorageError>();
+  const { promise: failure, resolve: onFatal } = Promise.withResolvers<StorageError>();
   const storage = await openStorage(path, SETTINGS, { onFatal });
   await storage.store.compact(() => false, false);
   const tables = Array.from(imageOf(path)).filter(([name]) => name.endsWith('.ldb'));

@@ -7,7 +7,7 @@ import {
   type Symbol,
   SymbolFlags,
   type Type,
-} from 'typescript/unstable/sync';
+} from 'typescript/sync';
 
 /** A function, or a method of an interface. */
 export interface Method {
@@ -39,7 +39,7 @@ export interface ParameterType {
 export function publicMethods(file: string, project: string): Method[] {
   const api = new API();
   try {
-    const opened = api.updateSnapshot({ openProjects: [project] }).getProject(project);
+    const opened = api.createSnapshot({ openProjects: [project] }).getConfiguredProject(project);
     const source = opened?.program.getSourceFile(file);
     const module = source && opened?.checker.getSymbolAtLocation(source);
     if (opened === undefined || module === undefined) throw new Error(`${file} cannot be read`);

@@ -1,7 +1,7 @@
 // S3: the refusals of open view stores that need no other program.
 import { once } from 'node:events';
 import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { createSecureServer } from 'node:http2';
+import { createSecureServer, type ServerHttp2Stream } from 'node:http2';
 import { createServer } from 'node:https';
 import type { AddressInfo, Socket } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -46,7 +46,7 @@ test('an etcd that admits a stranger and then closes the connection has not refu
   const sockets = new Map<number | undefined, Socket>();
   const etcd = createSecureServer({ cert, key }).listen(0, '127.0.0.1');
   etcd.on('secureConnection', (socket: Socket) => sockets.set(socket.remotePort, socket));
-  etcd.on('stream', (stream) => {
+  etcd.on('stream', (stream: ServerHttp2Stream) => {
     stream.on('error', () => undefined);
     stream.once('data', (request: Buffer) => {
       const isProbe = RangeRequest.decode(request.subarray(5)).serializable;

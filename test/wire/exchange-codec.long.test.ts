@@ -342,8 +342,9 @@ describe('frames by hand are read as the generated code reads them', () => {
 
     test(`${name}: fields in another order, and fields that are unknown`, () => {
       const others = fc.array(unknown, { maxLength: 2 });
+      const orders = fc.iterator(fc.nat(1000), { minLength: Infinity });
       fc.assert(
-        fc.property(frames, fc.infiniteStream(fc.nat(1000)), others, (bytes, order, added) => {
+        fc.property(frames, orders, others, (bytes, order, added) => {
           const next = (): number => order.next().value ?? 0;
           const mixed = stirred(bytes, message, next, added);
           // Entries that changed places are refused by both.

@@ -3,7 +3,6 @@ import type { Key } from '../../core/common/ids.js';
 import type { KeyRange } from '../../core/common/ordered.js';
 import { keyIn, storedRange } from '../../core/view/namespace.js';
 import { clock } from '../../runtime/clock.js';
-import { deferred } from '../../runtime/deferred.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { CallOptions } from '../api/calls.js';
 import type { CallOrder, CallPlace, OrderedCall } from '../call-order.js';
@@ -52,7 +51,7 @@ async function inTurn<Options extends CallOptions, T>(
 ): Promise<T> {
   const { order } = store.connection;
   if (order === null) return work(store, options, () => undefined);
-  const turn = deferred<boolean>();
+  const turn = Promise.withResolvers<boolean>();
   const place = take(order, () => turn.resolve(true));
   const giveWay = (): void => order.end(place);
   const timeout = Timeout.of(store.connection, options);

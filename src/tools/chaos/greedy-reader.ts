@@ -5,7 +5,6 @@ import { type HandleParts, PARTS } from '../../client/internal.js';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { isWrite, type Operation, type Result } from '../../core/common/operation.js';
-import { deferred } from '../../runtime/deferred.js';
 import { CLIENT_PATIENCE } from '../../transport/limits.js';
 import { credentialsOf } from '../../transport/security/credentials.js';
 import { ExchangeClient } from '../../transport/streams/exchange-client.js';
@@ -91,7 +90,7 @@ export async function readGreedily(
   for (const endMs = performance.now() + forMs; performance.now() < endMs;) {
     for (const [name, operations] of requests) {
       const link = new ExchangeClient(random.pick(servers).listen, CLIENT_PATIENCE, credentials);
-      const served = deferred<void>();
+      const served = Promise.withResolvers<void>();
       const onResult = ({ code }: Result): void => {
         if (code !== Code.Ok) return;
         coverage.count(name);

@@ -187,7 +187,9 @@ export class ExchangeClient {
     if (outflow === null) {
       if (this.queue.length === 0) return;
       this.connect();
-      if (this.patience.givesBack === true) this.waiter ??= this.giveBackLater(WAIT_MS.step);
+      if (this.patience.givesBack === true && this.waiter === null) {
+        this.waiter = this.giveBackLater(WAIT_MS.step);
+      }
       return;
     }
     if (this.isMixed) this.sortQueue();

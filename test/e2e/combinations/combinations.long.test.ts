@@ -7,7 +7,6 @@ import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
 import { KvsError } from '../../../src/client/index.js';
-import { deferred } from '../../../src/runtime/deferred.js';
 import { ETCD_METHODS } from '../../../src/server/etcd/methods.js';
 import { publicMethods } from '../../support/public-api.js';
 import { CASES as LIBRARY_CASES, needsAdministrator } from './cases.js';
@@ -116,7 +115,10 @@ async function writeKeys(cells: readonly Cell[]): Promise<void> {
 
 /** The cases of one event. They all run at the same time. */
 class Run {
-  private readonly gates = { during: deferred<void>(), after: deferred<void>() };
+  private readonly gates = {
+    during: Promise.withResolvers<void>(),
+    after: Promise.withResolvers<void>(),
+  };
   private readonly ending = new AbortController();
   private readonly reopened = new Map<string, Promise<Connection>>();
 
@@ -128,7 +130,7 @@ class Run {
   /** Resolves when each case waits for the event or has ended. Returns their coming results. */
   async begin(cells: readonly Cell[]): Promise<Promise<string>[]> {
     const started = cells.map((cell) => {
-      const arrived = deferred<void>();
+      const arrived = Promise.withResolvers<void>();
       const result = this.resultOf(cell, arrived.resolve).finally(arrived.resolve);
       return { result, arrived: arrived.promise };
     });
@@ -141,7 +143,7 @@ class Run {
   }
 
   async end(results: readonly Promise<string>[]): Promise<string[]> {
-    const late = deferred<string>();
+    const late = Promise.withResolvers<string>();
     const timer = setTimeout(() => late.resolve('HANGS'), HANGS_MS);
     const seen = await Promise.all(results.map((result) => Promise.race([result, late.promise])));
     clearTimeout(timer);

@@ -21,7 +21,6 @@ import { open } from '../../../src/embedded/index.js';
 import { readOwner } from '../../../src/embedded/owner.js';
 import { STORE_PROGRAM } from '../../../src/embedded/programs.js';
 import { takeLock } from '../../../src/storage/lock.js';
-import { programPath } from '../../../src/tools/harness/spawned.js';
 import { afterTest, temporaryDirectory } from '../support.js';
 import {
   application,
@@ -202,17 +201,14 @@ test.each([
   expect((await (await opened(dataDir)).add('n')).value).toBe(2);
 });
 
-test.each(['node', 'node24', 'node26'].map(programPath).filter((path) => path !== null))(
-  'open works under %s --watch',
-  async (node) => {
-    const root = temporaryDirectory();
-    const script = application(join(root, 'state'), `await kvs.add('n'); await kvs.close();`);
-    writeFileSync(join(root, 'app.mjs'), script.at(-1)!);
-    const { says, said } = start([node, '--watch', join(root, 'app.mjs')]);
-    await says(/(Completed|Failed) running/);
-    expect(said).toMatchObject({ stdout: expect.stringContaining('Completed') });
-  },
-);
+test('open works under node --watch', async () => {
+  const root = temporaryDirectory();
+  const script = application(join(root, 'state'), `await kvs.add('n'); await kvs.close();`);
+  writeFileSync(join(root, 'app.mjs'), script.at(-1)!);
+  const { says, said } = start([process.execPath, '--watch', join(root, 'app.mjs')]);
+  await says(/(Completed|Failed) running/);
+  expect(said).toMatchObject({ stdout: expect.stringContaining('Completed') });
+});
 
 /** True if root can run Node.js and this checkout as another user. */
 function canChangeUser(): boolean {

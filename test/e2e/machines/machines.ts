@@ -37,7 +37,7 @@ export class Machines {
       npm install --global --prefix outside --prefer-offline --no-audit ./kvsdb-server-*.tgz >&2
       npm config get cache; npm config get registry`;
     const npm = (await output('bash', ['-ec', pack])).trim().split('\n');
-    const image = join(programPath('node24')!, '../../machine');
+    const image = join(programPath('node26')!, '../../machine');
     await this.sandbox.run(`${MACHINE} prepare ${[image, ...npm].map(quoted).join(' ')}`);
     await this.switch('on', 'admin', ...NAMES);
     await this.on('admin', 'cp /mnt/kvsdb-server-*.tgz .');

@@ -17,7 +17,7 @@ const SCRIPT = fileURLToPath(new URL('sandbox.sh', import.meta.url));
 /** Skips the tests without root or without one of the programs, except in CI. */
 export function describeInSandbox(...programs: string[]): typeof describe.skip {
   const isAllowed = process.getuid?.() === 0 || process.env['CI'];
-  return isAllowed ? describeWith('catatonit', 'node24', 'podman', ...programs) : describe.skip;
+  return isAllowed ? describeWith('catatonit', 'node26', 'podman', ...programs) : describe.skip;
 }
 
 export class Sandbox {
@@ -73,7 +73,7 @@ compression_format = "zstd"
 image_copy_tmp_dir = "storage"
 END
 podman import --change 'ENV PATH=/usr/local/bin:/usr/bin' --change 'ENV OPENSSL_CONF=/dev/null' \
-  "${join(programPath('node24')!, '../../node24.tar')}" docker.io/library/node:24-slim`);
+  "${join(programPath('node26')!, '../../node26.tar')}" docker.io/library/node:26-slim`);
   }
 
   async stop(): Promise<void> {

@@ -106,7 +106,7 @@ describe('zeros ahead', () => {
     await fc.assert(
       fc.asyncProperty(
         fc.array(group, { maxLength: 20, size: 'max' }),
-        fc.infiniteStream(fault),
+        fc.iterator(fault, { minLength: Infinity }),
         fc.constantFrom(16 * KIB, 200 * KIB, 3000 * KIB, 9000 * KIB),
         async (groups, faults, segmentBytes) => {
           const next = (): Fault => faults.next().value ?? { turns: 0, most: Infinity };

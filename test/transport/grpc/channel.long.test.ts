@@ -1,7 +1,7 @@
 // Outgoing calls on both kinds of channel, with a server of grpc-js.
 import { once } from 'node:events';
 import { createServer as createHttpServer } from 'node:http';
-import { createServer as createHttp2Server } from 'node:http2';
+import { createServer as createHttp2Server, type ServerHttp2Stream } from 'node:http2';
 import { type AddressInfo, type Server as NetServer, Socket } from 'node:net';
 
 import {
@@ -193,7 +193,7 @@ describe.each([LibraryChannel, GrpcJsChannel])('%p', (Kind) => {
     const timeoutMs = 50_000;
     const timers = jest.spyOn(clock, 'setTimeout');
     undo.push(() => timers.mockRestore());
-    const server = createHttp2Server().on('stream', (stream) => {
+    const server = createHttp2Server().on('stream', (stream: ServerHttp2Stream) => {
       stream.resume().respond({ 'grpc-status': STATUS.NOT_FOUND }, { endStream: true });
       // The timer fires after the answer is written, and before it is read.
       setImmediate(timers.mock.calls.find(([, ms]) => ms === timeoutMs)![0]);

@@ -29,7 +29,6 @@ import type { Users } from '../../../src/core/view/access.js';
 import { ETCD_METHODS } from '../../../src/server/etcd/methods.js';
 import { parseAddress } from '../../../src/transport/address.js';
 import { channelCredentials, channelOptions } from '../../../src/tools/harness/grpc-js.js';
-import { deferred } from '../../../src/runtime/deferred.js';
 import { ClientCall } from '../../../src/transport/grpc/client-call.js';
 import { CLIENT_PATIENCE } from '../../../src/transport/limits.js';
 import { HttpListener } from '../../../src/transport/http-listener.js';
@@ -340,7 +339,7 @@ test('a stream ends when its token is revoked', async () => {
   );
   const listening = new Listener([], { guard });
   undo.push(() => listening.stop(0));
-  const { promise: opened, resolve: open } = deferred<void>();
+  const { promise: opened, resolve: open } = Promise.withResolvers<void>();
   listening.addService(KEY_VALUE_METHODS, { exchange: () => open() });
   const address = await listening.listen('127.0.0.1:0');
   const identity = credentialsOf({ certsDir: certs, token: SECRET });

@@ -163,4 +163,4 @@ await Promise.all([
 await readers.all();
 if (random.chance(0.5)) await checkpoint();
 await storage.close();
-process.disconnect();
+process.disconnect!();
