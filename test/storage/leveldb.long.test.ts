@@ -87,8 +87,8 @@ describe('the patched LevelDB', () => {
           kept.push(batch, iterator);
         }
         await rows.close();
-        gc();
-        gc();
+        // After an ordinary collection, V8 keeps the pages of a large string for reuse.
+        gc({ type: 'major', execution: 'sync', flavor: 'last-resort' });
         await trimMemory();
         console.log(String(process.memoryUsage.rss() - before), kept.length);`;
       expect(numberFrom(script)).toBeLessThan(24 * 2 ** 20);
