@@ -137,13 +137,13 @@ export function suggestionIn({ message }: CommanderError): string | undefined {
   return names && `did you mean ${names}?`;
 }
 
-/** Removes quoted arguments from the error, because one of them may be a secret value. */
+/** Removes the arguments from the error, because one of them may be a secret value. */
 export function withoutArguments(error: CommanderError): CommanderError {
   const message = error.message
     .replace(/^(error: unknown (?:command|option)) '.*'/s, '$1')
     .replace(/ (?:argument|value) '.*'( from env '\w+')? is invalid/s, '$1 is invalid')
     .replace(/command-argument is invalid for (argument '[^']*')/, '$1 is invalid')
-    .replace(/^error: too many arguments.*/s, '$&\nquote values that contain spaces;');
+    .replace(/^(error: too many arguments.*? got \d+).*/s, '$1\nquote values that contain spaces;');
   return new CommanderError(error.exitCode, error.code, message);
 }
 

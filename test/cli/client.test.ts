@@ -36,6 +36,12 @@ test('says that the output is not complete if its disk is full', () => {
 });
 
 describe('usage', () => {
+  test('excess arguments are counted and not repeated, because one may be a secret', async () => {
+    const { stderr } = await kvsClient(['set', 'key', 'two', 'secret\nwords']);
+    expect(stderr).toContain('but got 3; quote values');
+    expect(stderr).not.toMatch(/secret|words/);
+  });
+
   test.each([
     ['no command', []],
     ['an unknown command', ['frob']],
