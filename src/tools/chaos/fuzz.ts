@@ -128,7 +128,10 @@ export async function fuzz(
   say(`normal client: ${sorted.length} operations, p50 ${at(0.5)} ms, p99 ${at(0.99)} ms`);
   const dead = cluster.daemons.filter(({ alive }) => !alive);
   if (dead.length > 0) throw new Error(`${dead.map(({ name }) => name).join(', ')} ended`);
-  for (const [what, count] of failures) say(`${count} times: ${what}`);
+  for (const [what, numbers] of failures) {
+    const [first, last] = [numbers[0]!, numbers.at(-1)!].map((number) => number / RATE);
+    say(`${numbers.length} times, sent from ${first} to ${last} s: ${what}`);
+  }
   const faults = [...found.flat(), ...(await hanging(cluster))];
   if (faults.length > 0) throw new Error(`requests caused faults:\n${faults.join('\n')}`);
   for (const { name, pid } of cluster.daemons) {
@@ -197,33 +200,34 @@ function same(bytes: Buffer): Buffer {
   return bytes;
 }
 
-/** Runs a well-behaved client of both APIs. Returns latencies, and the count of each error. */
+/** Runs a well-behaved client of both APIs. Returns latencies, and the calls of each error. */
 async function work(
   options: ConnectOptions,
   etcds: readonly EtcdConnection[],
   forMs: number,
-): Promise<{ latencies: number[]; failures: Map<string, number> }> {
+): Promise<{ latencies: number[]; failures: Map<string, number[]> }> {
   const client = await connect(options);
   await client.set(LARGE_KEY, Buffer.alloc(1_000_000, 'x'));
   coverage.expect('etcd put', 'set', 'get');
   const latencies: number[] = [];
-  const failures = new Map<string, number>();
+  const failures = new Map<string, number[]>();
   const one = async (number: number): Promise<void> => {
     const beganMs = performance.now();
     const key = `normal ${number % KEYS}`;
+    const kind = number % 10 === 0 ? 'etcd put' : number % 2 === 0 ? 'set' : 'get';
+    const server = Math.floor(number / 10) % etcds.length;
     try {
-      const etcd = etcds[number % etcds.length]!;
-      const kind = number % 10 === 0 ? 'etcd put' : number % 2 === 0 ? 'set' : 'get';
       if (kind === 'etcd put')
-        await etcd.call(KVService.put, PutRequest.create({ key: Buffer.from(key) }));
+        await etcds[server]!.call(KVService.put, PutRequest.create({ key: Buffer.from(key) }));
       else if (kind === 'set') await client.set(key, String(number));
       else await client.get(key);
       coverage.count(kind);
       latencies.push(performance.now() - beganMs);
     } catch (error) {
       // Without ports and times, equal failures have equal texts.
-      const what = String(error).replace(/\d+[.:][\d.:]+/g, '…');
-      failures.set(what, (failures.get(what) ?? 0) + 1);
+      const text = String(error).replace(/\d+[.:][\d.:]+/g, '…');
+      const what = `${kind}${kind === 'etcd put' ? ` to server-${server + 1}` : ''}: ${text}`;
+      failures.set(what, [...(failures.get(what) ?? []), number]);
     }
   };
   const all: Promise<void>[] = [];
