@@ -253,6 +253,12 @@ describe('imports', () => {
     expect(direct.map(({ path }) => path)).toEqual(['test/support/properties.ts']);
   });
 
+  test('property tests await their assertion, which otherwise could not fail them', () => {
+    const users = tests.filter(({ text }) => importsOf(text).some((one) => /properties/.test(one)));
+    expect(users).not.toEqual([]);
+    expect(matches(users, /(?<!await (fc\.)?)\bassert\(/, 'code')).toEqual([]);
+  });
+
   test('relative ones name the compiled file', () => {
     const odd = [...src, ...tests].flatMap(({ path, text }) =>
       importsOf(text)

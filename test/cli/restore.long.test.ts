@@ -308,7 +308,7 @@ describe('the revisions that the lost cluster may have given out', () => {
     expect(ask(watch(7))?.code).toBe(Code.Compacted);
   });
 
-  test('rise with each restore, of any earlier backup and in any order', () => {
+  test('rise with each restore, of any earlier backup and in any order', async () => {
     const step = fc.record({
       afterMs: fc.oneof(fc.integer({ min: 1, max: 20_000 }), fc.integer({ min: 1, max: 1e10 })),
       versionsPerMs: fc.nat(999),
@@ -327,7 +327,7 @@ describe('the revisions that the lost cluster may have given out', () => {
         version = floor;
       }
     });
-    fc.assert(property);
+    await fc.assert(property);
   });
 
   test('continue from those of the backup if a clock was wrong', () => {

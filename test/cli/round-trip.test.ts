@@ -52,7 +52,7 @@ async function imported(stdin: string): Promise<{ code: number; stored: Stored[]
 test('`import` writes exactly the records of an export', async () => {
   const options = fc.constantFrom([], ['-o', 'json'], ['--key-format', 'hex']);
   await fc.assert(
-    fc.asyncProperty(records(0), options, async (all, chosen) => {
+    fc.property(records(0), options, async (all, chosen) => {
       const { stdout } = await exported(all, [...chosen]);
       expect(await imported(stdout)).toEqual({ code: 0, stored: all });
     }),
@@ -61,7 +61,7 @@ test('`import` writes exactly the records of an export', async () => {
 
 test('an export that was cut, or has lost a line, is never imported with exit code 0', async () => {
   await fc.assert(
-    fc.asyncProperty(records(1), fc.nat(), async (all, place) => {
+    fc.property(records(1), fc.nat(), async (all, place) => {
       const { stdout } = await exported(all);
       const lines = stdout.split(/(?<=\n)/);
       const at = place % lines.length;
@@ -92,7 +92,7 @@ const quoted = (one: string): string => `"${one.replaceAll('"', '""')}"`;
 test('`import` writes exactly the rows of CSV and NDJSON', async () => {
   const delimiter = fc.constantFrom(',', ';', '\t', '|');
   await fc.assert(
-    fc.asyncProperty(rows, delimiter, fc.constantFrom('\n', '\r\n'), async (all, between, end) => {
+    fc.property(rows, delimiter, fc.constantFrom('\n', '\r\n'), async (all, between, end) => {
       const table = [['id', 'text'], ...all.map((row) => [row.id, row.text].map(quoted))];
       const objects = all.map((row) => JSON.stringify(row));
       const stored = all.map(({ id }, at) => {
@@ -115,8 +115,8 @@ function unescaped(field: string): Buffer {
   return Buffer.from(binary, 'latin1');
 }
 
-test('a line of text determines its key and its value', () => {
-  fc.assert(
+test('a line of text determines its key and its value', async () => {
+  await fc.assert(
     fc.property(bytes, bytes, (key, value) => {
       const [, ...fields] = /^([^ \n]*) ([^\n]*) 7$/.exec(
         recordLine(printable(key), printable(value), 7),

@@ -10,9 +10,9 @@ import { sharedCluster } from '../support/shared-cluster.js';
 const outputOf = (wide: boolean): Output =>
   new Output('kvs', new PassThrough(), new PassThrough(), false, wide);
 
-test('any table fits 100 columns, and a wide one has every cell', () => {
+test('any table fits 100 columns, and a wide one has every cell', async () => {
   const row = fc.array(fc.stringMatching(/^\w{0,150}$/, { size: 'max' }), { maxLength: 15 });
-  fc.assert(
+  await fc.assert(
     fc.property(row, fc.array(row), (head, rows) => {
       expect(outputOf(false).table(head, rows)).not.toMatch(/.{101}/);
       const wide = outputOf(true).table(head, rows, head);

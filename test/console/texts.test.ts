@@ -11,8 +11,8 @@ const bytes = fc
   )
   .map((given) => Buffer.from(given));
 
-test('every key and every value comes back from the page unchanged', () => {
-  fc.assert(
+test('every key and every value comes back from the page unchanged', async () => {
+  await fc.assert(
     fc.property(bytes, (given) => {
       expect(keyBytes(keyText(given))).toEqual(given);
       expect(valueBytes(valueText(given))).toEqual(given);

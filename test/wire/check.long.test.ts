@@ -135,7 +135,7 @@ test('no field escapes its check under a number that the decoder reads as anothe
   }
 });
 
-test('what passes the check can be decoded', () => {
+test('what passes the check can be decoded', async () => {
   const byte = fc.constantFrom<number>(0, 1, 2, 3, 8, 16, 18, 24, 26, 34, 128, 255);
   const property = fc.property(fc.array(byte, { maxLength: 12 }), (bytes) => {
     try {
@@ -147,7 +147,7 @@ test('what passes the check can be decoded', () => {
     expect(() => Context.decode(Buffer.from(bytes))).not.toThrow();
   });
   const examples: [number[]][] = [[[34, 8, 128, 18, 8, 8, 64, 128, 0, 18]]];
-  fc.assert(property, { numRuns: 2000, examples });
+  await fc.assert(property, { numRuns: 2000, examples });
 });
 
 test('a field that is there once cannot be repeated a million times', () => {

@@ -205,8 +205,8 @@ function stirred(
 }
 
 describe('frames by hand are written as the generated code writes them', () => {
-  test('requests', () => {
-    fc.assert(
+  test('requests', async () => {
+    await fc.assert(
       fc.property(some(operation), fc.maxSafeNat(), (sent, resolvedBelow) => {
         beginRequest(out, CLIENT, resolvedBelow);
         for (const [id, each] of sent.entries()) {
@@ -217,8 +217,8 @@ describe('frames by hand are written as the generated code writes them', () => {
     );
   });
 
-  test('an attempt brings its own epoch and time', () => {
-    fc.assert(
+  test('an attempt brings its own epoch and time', async () => {
+    await fc.assert(
       fc.property(
         operation,
         fc.maxSafeNat(),
@@ -236,8 +236,8 @@ describe('frames by hand are written as the generated code writes them', () => {
     );
   });
 
-  test('responses', () => {
-    fc.assert(
+  test('responses', async () => {
+    await fc.assert(
       fc.property(some(answer), (sent) => {
         for (const [id, each] of sent.entries()) writeResult(out, each, id);
         expect(out.take()).toEqual(responseOf(sent));
@@ -245,8 +245,8 @@ describe('frames by hand are written as the generated code writes them', () => {
     );
   });
 
-  test('messages between servers', () => {
-    fc.assert(
+  test('messages between servers', async () => {
+    await fc.assert(
       fc.property(some(anyMessage), (sent) => {
         for (const each of sent) writePeerMessage(out, each);
         expect(out.take()).toEqual(sendOf(sent));
@@ -331,8 +331,8 @@ describe('frames by hand are written as the generated code writes them', () => {
 
 describe('frames by hand are read as the generated code reads them', () => {
   for (const [name, { hot, generated, frames, message }] of Object.entries(kinds)) {
-    test(`${name}: what the generated code wrote`, () => {
-      fc.assert(
+    test(`${name}: what the generated code wrote`, async () => {
+      await fc.assert(
         fc.property(frames, (bytes) => {
           expect(outcome(hot, bytes)).toEqual({ value: generated(bytes) });
         }),
@@ -340,10 +340,10 @@ describe('frames by hand are read as the generated code reads them', () => {
       );
     });
 
-    test(`${name}: fields in another order, and fields that are unknown`, () => {
+    test(`${name}: fields in another order, and fields that are unknown`, async () => {
       const others = fc.array(unknown, { maxLength: 2 });
       const orders = fc.iterator(fc.nat(1000), { minLength: Infinity });
-      fc.assert(
+      await fc.assert(
         fc.property(frames, orders, others, (bytes, order, added) => {
           const next = (): number => order.next().value ?? 0;
           const mixed = stirred(bytes, message, next, added);
@@ -354,10 +354,10 @@ describe('frames by hand are read as the generated code reads them', () => {
       );
     });
 
-    test(`${name}: a frame cut anywhere, or with bytes changed, is the same or refused`, () => {
+    test(`${name}: a frame cut anywhere, or with bytes changed, is the same or refused`, async () => {
       let compared = 0;
       const damage = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 2 });
-      fc.assert(
+      await fc.assert(
         fc.property(frames, fc.nat(), damage, (bytes, cut, changes) => {
           const hurt = Buffer.from(
             changes.length > 0 ? bytes : bytes.subarray(0, cut % (bytes.length + 1)),
@@ -373,7 +373,7 @@ describe('frames by hand are read as the generated code reads them', () => {
       expect(compared).toBeGreaterThan(0);
     });
 
-    test(`${name}: random bytes are read or refused, and nothing else`, () => {
+    test(`${name}: random bytes are read or refused, and nothing else`, async () => {
       const tags = fc.constantFrom(8, 10, 16, 18, 26, 34, 58, 114, 122, 130);
       const inner = fc.tuple(tags, fc.uint8Array({ maxLength: 30 }));
       const framed = inner.map(([tag, content]) => {
@@ -381,7 +381,7 @@ describe('frames by hand are read as the generated code reads them', () => {
         return Buffer.concat([1, 3, 4].map((number) => fieldOf(number, field)));
       });
       const any = fc.uint8Array({ maxLength: 60 }).map((bytes) => Buffer.from(bytes));
-      fc.assert(
+      await fc.assert(
         fc.property(fc.oneof(framed, any), (bytes) => {
           const got = outcome(hot, bytes);
           if (got === null || !isWhole(bytes, message)) return;
@@ -391,8 +391,8 @@ describe('frames by hand are read as the generated code reads them', () => {
       );
     });
 
-    test(`${name}: what was read keeps nothing of the frame`, () => {
-      fc.assert(
+    test(`${name}: what was read keeps nothing of the frame`, async () => {
+      await fc.assert(
         fc.property(frames, (bytes) => {
           const read = hot(bytes);
           const before = generated(bytes);

@@ -20,8 +20,8 @@ function encoded(version: KeyVersion): string {
 const numbers = { created: whole, modified: whole, writes: whole, lease: whole };
 const anyVersion = fc.record({ key: binary, value: fc.option(bytes), ...numbers });
 
-test('a kept version is sent like any other, the first time and later', () => {
-  fc.assert(
+test('a kept version is sent like any other, the first time and later', async () => {
+  await fc.assert(
     fc.property(anyVersion, (version) => {
       const kept = new KeptVersion(version);
       const wanted = encoded(version);
@@ -34,9 +34,9 @@ test('a kept version is sent like any other, the first time and later', () => {
   );
 });
 
-test('parts of a run are sent like their versions', () => {
+test('parts of a run are sent like their versions', async () => {
   const some = fc.array(anyVersion, { minLength: 6, maxLength: 6 });
-  fc.assert(
+  await fc.assert(
     fc.property(some, fc.nat(3), fc.nat(3), (all, from, length) => {
       const run = new KeptRun(all);
       const runs = new RunsResult([

@@ -21,8 +21,8 @@ import * as fc from '../support/properties.js';
 
 describe('between servers', () => {
   for (const [kind, arbitrary] of Object.entries(messages)) {
-    test(`${kind} arrives as it was sent`, () => {
-      fc.assert(
+    test(`${kind} arrives as it was sent`, async () => {
+      await fc.assert(
         fc.property(arbitrary, (sent) => {
           const packed = PeerMessage.encode(peerMessageToWire(sent)).finish();
           expect(peerMessageFromWire(PeerMessage.decode(packed))).toEqual(sent);
@@ -37,7 +37,7 @@ describe('between servers', () => {
 });
 
 describe('to the view leader', () => {
-  test('heartbeats and proposals arrive as they were sent', () => {
+  test('heartbeats and proposals arrive as they were sent', async () => {
     const transfer = fc.record({
       to: small,
       log: small,
@@ -115,7 +115,7 @@ describe('to the view leader', () => {
         })
         .map(message.reconfigure),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(sent, (one) => {
         const packed = HeartbeatRequest.encode(leaderMessageToWire(one)).finish();
         expect(leaderMessageFromWire(HeartbeatRequest.decode(packed))).toEqual(one);
@@ -125,8 +125,8 @@ describe('to the view leader', () => {
 });
 
 describe('between clients and servers', () => {
-  test('operations arrive as they were sent', () => {
-    fc.assert(
+  test('operations arrive as they were sent', async () => {
+    await fc.assert(
       fc.property(operation, small, (sent, id) => {
         const wire = kv.Operation.decode(kv.Operation.encode(operationToWire(sent, id)).finish());
         expect(wire.id).toBe(id);
@@ -135,8 +135,8 @@ describe('between clients and servers', () => {
     );
   });
 
-  test('results arrive as they were sent; no value is no value', () => {
-    fc.assert(
+  test('results arrive as they were sent; no value is no value', async () => {
+    await fc.assert(
       fc.property(answer, (sent) => {
         const packed = kv.OperationResult.encode(resultToWire(sent, 7)).finish();
         expect(resultFromWire(kv.OperationResult.decode(packed))).toEqual(sent);

@@ -492,7 +492,7 @@ test('a holder with all writes repairs a record whose checksum is destroyed, dur
   expect(outcomes(carts)).toEqual(['new', 'new', 'new']);
 });
 
-test('after any cuts, writes and damage, all holders have the last write or all fail', () => {
+test('after any cuts, writes and damage, all holders have the last write or all fail', async () => {
   const step = fc.record({
     kind: fc.constantFrom('set', 'set', 'delete', 'other', 'cut', 'join', 'rot', 'rot', 'wait'),
     server: fc.constantFrom(1, 2, 3),
@@ -529,5 +529,5 @@ test('after any cuts, writes and damage, all holders have the last write or all 
       hurt.size > 0 && found[0] === Code.Damaged ? ALL_DAMAGED : [last, last, last],
     );
   });
-  fc.assert(property, { numRuns: 30 });
+  await fc.assert(property, { numRuns: 30 });
 });

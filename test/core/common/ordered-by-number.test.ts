@@ -16,7 +16,7 @@ const step = record({
   number: integer({ min: 0, max: 300 }),
 });
 
-test('a numbered list holds what a map would hold, in order', () => {
+test('a numbered list holds what a map would hold, in order', async () => {
   const check = (steps: readonly { does: string; number: number }[]): void => {
     const made = new OrderedByNumber<string>();
     const model = new Map<number, string>();
@@ -46,5 +46,7 @@ test('a numbered list holds what a map would hold, in order', () => {
     }
     expect(made.entries()).toEqual([...model].toSorted(([a], [b]) => a - b));
   };
-  assert(property(array(step, { maxLength: 400, size: 'max' }), check), { numRuns: sweep(100) });
+  await assert(property(array(step, { maxLength: 400, size: 'max' }), check), {
+    numRuns: sweep(100),
+  });
 });

@@ -29,7 +29,7 @@ function sorted(entries: Iterable<readonly [number, string]>): (readonly [number
 }
 
 describe('a map of recent numbers', () => {
-  test('holds what a map would hold, whatever the numbers are', () => {
+  test('holds what a map would hold, whatever the numbers are', async () => {
     const check = (steps: readonly { does: string; key: number }[]): void => {
       const made = new WindowMap<string>();
       const model = new Map<number, string>();
@@ -50,7 +50,9 @@ describe('a map of recent numbers', () => {
       for (const number of model.keys()) expect(made.get(number)).toBe(model.get(number));
       expect(sorted(made.entries())).toEqual(sorted(model));
     };
-    assert(property(array(step, { maxLength: 200, size: 'max' }), check), { numRuns: sweep(200) });
+    await assert(property(array(step, { maxLength: 200, size: 'max' }), check), {
+      numRuns: sweep(200),
+    });
   });
 
   test('keeps up with a stream of numbers of which one stays open', () => {

@@ -43,7 +43,7 @@ function entryOf(kind: EntryKind, sequence: number, key: string): Entry {
   return Entry.of({ kind, sequence, ballot: 1, version: sequence, key, value, transaction });
 }
 
-test('prepared keys are known until they are committed, however many there are', () => {
+test('prepared keys are known until they are committed, however many there are', async () => {
   const check = (steps: readonly Step[]): void => {
     const made = new UncommittedKeys();
     const list = new PreparedEntries(0);
@@ -67,5 +67,7 @@ test('prepared keys are known until they are committed, however many there are',
       }
     }
   };
-  assert(property(array(step, { maxLength: 600, size: 'max' }), check), { numRuns: sweep(200) });
+  await assert(property(array(step, { maxLength: 600, size: 'max' }), check), {
+    numRuns: sweep(200),
+  });
 });

@@ -211,7 +211,7 @@ test('requests on drawn keys, values and leases', async () => {
     'clear',
     ...(Object.keys(ETCD_REQUESTS) as RequestName[]),
   );
-  const property = fc.asyncProperty(stocks, names, async (stock, name) => {
+  const property = fc.property(stocks, names, async (stock, name) => {
     expect([Code.Ok, Code.TooLarge]).toContain(await outcomeOf(stock, name));
   });
   await fc.assert(property, { numRuns: sweep(6) });

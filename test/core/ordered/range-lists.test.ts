@@ -20,8 +20,8 @@ const RANGE = fc
 const keysIn = (ranges: readonly KeyRange[]): string[] =>
   ranges.flatMap((range) => KEYS.filter((key) => isInRange(key, range)));
 
-test('a list has each key of its ranges once, and divides any other range', () => {
-  fc.assert(
+test('a list has each key of its ranges once, and divides any other range', async () => {
+  await fc.assert(
     fc.property(fc.array(RANGE, { maxLength: 4 }), RANGE, (ranges, range) => {
       const list = ranges.reduce((sum, one) => including(sum, one), NO_RANGES);
       const has = (key: string): boolean => keysIn(ranges).includes(key);

@@ -164,7 +164,7 @@ test('a part is refused if its entry would not fit into a message between server
   expect(ordered().run(1, part({ keys }))?.code).toBe(Code.TooLarge);
 });
 
-test('invented histories leave a namespace that works, and no key of an unknown lease', () => {
+test('invented histories leave a namespace that works, and no key of an unknown lease', async () => {
   const drawn = fc.record({
     key: fc.constantFrom('a', '\0', '\0\0s', '\0\0r'),
     value: fc.constantFrom(null, KEY.value, new Uint8Array(2000)),
@@ -191,5 +191,5 @@ test('invented histories leave a namespace that works, and no key of an unknown 
     expect(versions.filter(({ lease }) => lease !== 0)).toEqual([]);
     expect(cluster.node(1).alarms).toEqual([]);
   });
-  fc.assert(property, { numRuns: sweep(20) });
+  await fc.assert(property, { numRuns: sweep(20) });
 });

@@ -204,8 +204,8 @@ describe('any chain of joins and leaves', () => {
     }),
   });
 
-  test('leaves whole sets', () => {
-    fc.assert(
+  test('leaves whole sets', async () => {
+    await fc.assert(
       fc.property(chain, ({ buckets, replicas, zones, weights, present }) => {
         const all = serversOf(9, zones, weights);
         let table: PlacementTable | null = null;
@@ -222,8 +222,8 @@ describe('any chain of joins and leaves', () => {
     );
   });
 
-  test('of equal servers leaves even loads, and nothing to move', () => {
-    fc.assert(
+  test('of equal servers leaves even loads, and nothing to move', async () => {
+    await fc.assert(
       fc.property(chain, ({ buckets, replicas, zones, present }) => {
         const all = serversOf(9, zones);
         const settings = { bucketCount: buckets, replicaCount: replicas };

@@ -18,8 +18,8 @@ function serversOf(count: number) {
 }
 
 describe('SHA-1', () => {
-  test('is what everyone else computes', () => {
-    fc.assert(
+  test('is what everyone else computes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         const text = Buffer.from(bytes).toString('latin1');
         const words = sha1(text).map((word) => word.toString(16).padStart(8, '0'));
@@ -28,8 +28,8 @@ describe('SHA-1', () => {
     );
   });
 
-  test('modulo a number is that of the whole digest', () => {
-    fc.assert(
+  test('modulo a number is that of the whole digest', async () => {
+    await fc.assert(
       fc.property(fc.string(), fc.integer({ min: 1, max: 65_536 }), (text, divisor) => {
         const digest = createHash('sha1').update(text, 'latin1').digest('hex');
         const latin = Buffer.from(text, 'latin1').toString('latin1');

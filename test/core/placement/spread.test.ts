@@ -68,8 +68,8 @@ describe.each(['ring', 'modulo'])('the policy %s', (policy) => {
     steps: fc.array(fc.subarray([0, 1, 2, 3, 4, 5, 6, 7, 8], { minLength: 1 }), { maxLength: 4 }),
   });
 
-  test('spreads every set as well as any other could be, after any history', () => {
-    fc.assert(
+  test('spreads every set as well as any other could be, after any history', async () => {
+    await fc.assert(
       fc.property(history, ({ all, hasZones, replicaCount, steps }) => {
         const members = all.map((one, at) => {
           const zone = hasZones ? one.zone : '';
@@ -157,12 +157,12 @@ describe('shards', () => {
     },
   );
 
-  test('of equal size differ by at most one server in each zone, and then stay', () => {
+  test('of equal size differ by at most one server in each zone, and then stay', async () => {
     const zones = fc.array(fc.constantFrom('a1', 'b1', 'c1', 'd1'), {
       minLength: 12,
       maxLength: 12,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(zones, fc.constantFrom(2, 3, 4, 6), (places, count) => {
         const split = serversAt(places.join(' ')).map((one, at) => ({
           ...one,

@@ -101,8 +101,8 @@ describe('a watch of hashed keys', () => {
     expect(mayCarryOut(users, 'ann', watch(keyIn(1, ''), 'a', 'b'))).toBe(false);
   });
 
-  test('never has keys of another namespace', () => {
-    fc.assert(
+  test('never has keys of another namespace', async () => {
+    await fc.assert(
       fc.property(namespace, bytes, bytes, namespace, bytes, (number, start, end, other, key) => {
         const stored = keyIn(other, key);
         if (number === other || (other === 0 && isNamed(key)) || number >= FIRST_ORDERED) return;
@@ -114,8 +114,8 @@ describe('a watch of hashed keys', () => {
 });
 
 describe('a key', () => {
-  test('is read and written only with the right for it', () => {
-    fc.assert(
+  test('is read and written only with the right for it', async () => {
+    await fc.assert(
       fc.property(grants, namespace, bytes, fc.boolean(), (all, number, key, isRaw) => {
         const stored = isRaw ? key : keyIn(number, key);
         const users = usersWith(all);
@@ -131,8 +131,8 @@ describe('a key', () => {
     );
   });
 
-  test('counts with all others of its operation', () => {
-    fc.assert(
+  test('counts with all others of its operation', async () => {
+    await fc.assert(
       fc.property(grants, fc.array(bytes, { minLength: 1, maxLength: 3 }), (all, keys) => {
         const [first = '', ...others] = keys;
         const users = usersWith(all);
@@ -151,8 +151,8 @@ describe('a range of keys', () => {
   const returned = (start: string, prefix: string, key: string): boolean =>
     key.startsWith(prefix) && isNamed(key) === isNamed(start);
 
-  test('is read only if every key in it may be read', () => {
-    fc.assert(
+  test('is read only if every key in it may be read', async () => {
+    await fc.assert(
       fc.property(grants, bytes, bytes, fc.array(bytes), (all, start, prefix, rest) => {
         const users = usersWith(all);
         const keys = rest.flatMap((one) => [prefix + one, start + one, one]);
@@ -168,8 +168,8 @@ describe('a range of keys', () => {
     );
   });
 
-  test('is read if one permission covers it', () => {
-    fc.assert(
+  test('is read if one permission covers it', async () => {
+    await fc.assert(
       fc.property(grants, namespace, bytes, (all, number, key) => {
         const users = usersWith(all);
         const prefix = keyIn(number, key);

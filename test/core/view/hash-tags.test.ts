@@ -69,10 +69,10 @@ test('a range is read from one log only if it is within one tag', () => {
   expect([logsOf('{a}1', '{a}5'), logsOf('{a}', '{b}'), logsOf('{a}', '')]).toEqual([1, 4, 4]);
 });
 
-test('the buckets of a range have every key of it', () => {
+test('the buckets of a range have every key of it', async () => {
   const text = fc.string({ unit: fc.constantFrom(...'\0a{|}~\xff'), maxLength: 2 });
   const head = fc.constantFrom('', '{', '{a', '{a}', '{}', '{\xff');
-  fc.assert(
+  await fc.assert(
     fc.property(head, text, text, fc.array(text, { minLength: 20 }), (common, from, to, ends) => {
       const range = { start: common + from, end: common + to };
       const buckets = readsIn(1).buckets(range);

@@ -46,10 +46,10 @@ test('a change is taken once, whichever answers have it', () => {
   expect(positions.sequenceOf(2)).toBe(0);
 });
 
-test('runs of buckets behave like a position for each bucket', () => {
+test('runs of buckets behave like a position for each bucket', async () => {
   const watched = [2, 3, 4, 5, 6, 7];
   const some = fc.shuffledSubarray([0, 1, ...watched, 8, 9]);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(3), fc.nat(9), some)), (answers) => {
       const positions = new LogPositions(2, watched.length);
       let model = watched.map(() => 0);

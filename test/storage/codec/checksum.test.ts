@@ -7,8 +7,8 @@ import { checksum } from '../../../src/storage/codec/checksum.js';
 import * as fc from '../../support/properties.js';
 import { sweep } from '../../support/suite.js';
 
-test('a checksum is the CRC-32 of the runtime, however many bytes and whatever went before', () => {
-  fc.assert(
+test('a checksum is the CRC-32 of the runtime, however many bytes and whatever went before', async () => {
+  await fc.assert(
     fc.property(
       fc.uint8Array({ maxLength: 300, size: 'max' }),
       fc.nat(2 ** 32 - 1),

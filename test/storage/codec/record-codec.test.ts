@@ -244,8 +244,8 @@ function refused(part: Buffer, read: (payload: Buffer) => unknown = readRecord):
 }
 
 describe('the record codec', () => {
-  test('gives back every record, and its head', () => {
-    fc.assert(
+  test('gives back every record, and its head', async () => {
+    await fc.assert(
       fc.property(record, (each) => {
         const payload = encode(each);
         expect(readRecord(payload)).toEqual(each);
@@ -255,8 +255,8 @@ describe('the record codec', () => {
     );
   });
 
-  test('gives back every meta', () => {
-    fc.assert(
+  test('gives back every meta', async () => {
+    await fc.assert(
       fc.property(meta, (each) => {
         expect(decodeMeta(encodeMeta(each))).toEqual(each);
       }),
@@ -279,8 +279,8 @@ describe('the record codec', () => {
     expect(refused(Buffer.concat([Buffer.from([9]), payload.subarray(1)]))).toBe('DAMAGED');
   });
 
-  test('decodes changed bytes, or refuses them as damaged', () => {
-    fc.assert(
+  test('decodes changed bytes, or refuses them as damaged', async () => {
+    await fc.assert(
       fc.property(record, fc.nat(), fc.nat(255), (each, at, byte) => {
         const payload = encode(each);
         payload[at % payload.length] = byte;

@@ -43,7 +43,7 @@ describe('the engine, while drains run', () => {
     test(`returns what was written last, with ${memoryBytes} bytes for rows`, async () => {
       let underWay = 0;
       await fc.assert(
-        fc.asyncProperty(fc.array(step, { maxLength: 80, size: 'max' }), async (steps) => {
+        fc.property(fc.array(step, { maxLength: 80, size: 'max' }), async (steps) => {
           const directory = await temporaryDirectory();
           const settings = { ...DEFAULT_ENGINE_SETTINGS, memoryBytes };
           const engine = await Engine.open(directory, settings, { onFatal: noFatal });

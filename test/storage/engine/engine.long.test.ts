@@ -210,7 +210,7 @@ async function take(engine: Engine, model: Model, each: Step, version: number): 
 describe('the engine', () => {
   test('is a map of records for each bucket', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 60 }), async (steps) => {
+      fc.property(fc.array(step, { maxLength: 60 }), async (steps) => {
         const directory = await temporaryDirectory();
         let engine = await open(directory);
         const model = new Model();

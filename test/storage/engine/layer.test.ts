@@ -64,7 +64,7 @@ const step = fc.oneof(
   { weight: 1, arbitrary: fc.constantFrom('drain' as const, 'clear' as const) },
 );
 
-test('scans see the newest write of each key, in both layers', () => {
+test('scans see the newest write of each key, in both layers', async () => {
   const run = (steps: readonly (typeof step extends fc.Arbitrary<infer S> ? S : never)[]): void => {
     const memory = new RowMemory(2 ** 16);
     let [draining, active] = [new Layer(), new Layer()];
@@ -101,5 +101,5 @@ test('scans see the newest write of each key, in both layers', () => {
       }
     }
   };
-  fc.assert(fc.property(fc.array(step, { maxLength: 120 }), run));
+  await fc.assert(fc.property(fc.array(step, { maxLength: 120 }), run));
 });

@@ -18,9 +18,9 @@ describe('the table of places', () => {
   // The last ones begin at the end of the table, and go on at its start.
   const hashes = [0, 1, 2 ** 30, -1, -2, -(2 ** 31), -(2 ** 26)];
 
-  test('has what was added and not removed, however hashes collide', () => {
+  test('has what was added and not removed, however hashes collide', async () => {
     const change = fc.record({ hash: fc.constantFrom(...hashes), adds: fc.boolean() });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(change, { maxLength: 400, size: 'max' }), (changes) => {
         const table = new PlaceTable();
         const held = new Map(hashes.map((hash) => [hash, [] as number[]]));

@@ -72,8 +72,8 @@ describe('rows in memory', () => {
   test.each([
     [LIMIT_BYTES, undefined],
     [3 * LIMIT_BYTES, 150],
-  ])('are as written last, or gone if the engine has them: limit %d', (limit, cells) => {
-    fc.assert(
+  ])('are as written last, or gone if the engine has them: limit %d', async (limit, cells) => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 300, size: 'max' }), (steps) => {
         const memory = new RowMemory(limit, cells);
         const newest = new Map<string, string | null>();

@@ -70,9 +70,9 @@ const step = fc.record({
   pages: fc.array(page, { minLength: 2, maxLength: 4 }),
 });
 
-test('row keys have the order of their keys, whatever the bucket and its edition', () => {
+test('row keys have the order of their keys, whatever the bucket and its edition', async () => {
   const row = fc.tuple(fc.nat(2 ** 15 - 1), fc.nat(2 ** 24 - 1), key);
-  fc.assert(
+  await fc.assert(
     fc.property(row, row, (left, right) => {
       const rowKey = recordKey(...left);
       expect([bucketOf(rowKey), editionOf(rowKey), keyOf(rowKey)]).toEqual(left);
@@ -82,38 +82,35 @@ test('row keys have the order of their keys, whatever the bucket and its edition
 });
 
 test('the engine and the simulated store return the same pages', async () => {
-  const property = fc.asyncProperty(
-    fc.array(step, { minLength: 10, maxLength: 30 }),
-    async (steps) => {
-      const directory = await temporaryDirectory();
-      let engine = await open(directory);
-      const store = new SimulatedStore(new Prng(1));
-      for (const [version, { action, keys, buckets: some, pages }] of steps.entries()) {
-        const records = keys.map((name) => record(name, version + 1));
-        for (const each of [engine, store]) {
-          if (action === 'put') for (const one of records) each.put(bucketFor(one.key), one);
-          if (action === 'remove') for (const name of keys) each.remove(bucketFor(name), name);
-          if (action === 'clear') each.clear(some[0]!);
-        }
-        if (action === 'settle') await engine.settled();
-        if (action === 'reopen') engine = await engine.close().then(() => open(directory));
-        for (const request of pages) {
-          expect(plain(await engine.scan(request))).toEqual(plain(store.scan(request)));
-          const paged = (await pagesOf(engine, { ...request, rows: 1 })).flat();
-          const all = store.scan({ ...request, records: 1000 });
-          expect(plain({ records: paged, more: false })).toEqual(plain(all));
-        }
-        for (const bucket of BUCKETS)
-          expect({ ...engine.counts(bucket) }).toEqual(store.counts(bucket));
+  const property = fc.property(fc.array(step, { minLength: 10, maxLength: 30 }), async (steps) => {
+    const directory = await temporaryDirectory();
+    let engine = await open(directory);
+    const store = new SimulatedStore(new Prng(1));
+    for (const [version, { action, keys, buckets: some, pages }] of steps.entries()) {
+      const records = keys.map((name) => record(name, version + 1));
+      for (const each of [engine, store]) {
+        if (action === 'put') for (const one of records) each.put(bucketFor(one.key), one);
+        if (action === 'remove') for (const name of keys) each.remove(bucketFor(name), name);
+        if (action === 'clear') each.clear(some[0]!);
       }
-      // A digest of a bucket does not depend on the buckets that are read with it.
-      const alone = await Promise.all(BUCKETS.map((bucket) => engine.digest([bucket], WHOLE)));
-      expect((await engine.digest(BUCKETS, WHOLE)).digests).toEqual(
-        alone.flatMap(({ digests }) => digests),
-      );
-      await engine.close();
-    },
-  );
+      if (action === 'settle') await engine.settled();
+      if (action === 'reopen') engine = await engine.close().then(() => open(directory));
+      for (const request of pages) {
+        expect(plain(await engine.scan(request))).toEqual(plain(store.scan(request)));
+        const paged = (await pagesOf(engine, { ...request, rows: 1 })).flat();
+        const all = store.scan({ ...request, records: 1000 });
+        expect(plain({ records: paged, more: false })).toEqual(plain(all));
+      }
+      for (const bucket of BUCKETS)
+        expect({ ...engine.counts(bucket) }).toEqual(store.counts(bucket));
+    }
+    // A digest of a bucket does not depend on the buckets that are read with it.
+    const alone = await Promise.all(BUCKETS.map((bucket) => engine.digest([bucket], WHOLE)));
+    expect((await engine.digest(BUCKETS, WHOLE)).digests).toEqual(
+      alone.flatMap(({ digests }) => digests),
+    );
+    await engine.close();
+  });
   await fc.assert(property, { numRuns: sweep(10) });
 });
 

@@ -418,7 +418,7 @@ test('any sequence of steps leaves the records of a model, and exact counts of t
     compresses: fc.boolean(),
   });
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 120, size: 'max' }), async (steps) => {
+    fc.property(fc.array(step, { maxLength: 120, size: 'max' }), async (steps) => {
       const directory = await temporaryDirectory();
       let engine = await open(directory);
       const model = new Map<string, StoredRecord>();

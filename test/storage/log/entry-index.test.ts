@@ -107,8 +107,8 @@ function entryByEntry(heads: readonly RecordHead[], log: number): unknown {
 }
 
 describe('the index of a log', () => {
-  test('says of every entry which record holds it', () => {
-    assert(
+  test('says of every entry which record holds it', async () => {
+    await assert(
       property(array(step, { maxLength: 40 }), (steps) => {
         const heads = headsOf(steps);
         const logs = Array.from({ length: LOGS }, (_, log) => log);
@@ -140,8 +140,8 @@ describe('a log that was given up', () => {
 });
 
 describe('the index of a log that is read in two parts', () => {
-  test('is that of the whole, wherever the parts meet', () => {
-    assert(
+  test('is that of the whole, wherever the parts meet', async () => {
+    await assert(
       property(array(step, { maxLength: 40 }), nat(40), (steps, cut) => {
         const heads = headsOf(steps);
         const middle = Math.min(cut, heads.length);

@@ -104,7 +104,7 @@ describe('zeros ahead', () => {
   test('never overwrite records, whatever comes when', async () => {
     const seen = { writes: 0, zeros: 0 };
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(group, { maxLength: 20, size: 'max' }),
         fc.iterator(fault, { minLength: Infinity }),
         fc.constantFrom(16 * KIB, 200 * KIB, 3000 * KIB, 9000 * KIB),

@@ -45,8 +45,8 @@ function made(ordered: boolean): { clock: Clock; network: Network } {
 }
 
 describe('the clock', () => {
-  test('lets events happen in the order of time, then of their scheduling', () => {
-    assert(
+  test('lets events happen in the order of time, then of their scheduling', async () => {
+    await assert(
       property(array(nat(20)), (delays) => {
         const clock = new Clock();
         const happened: [number, number][] = [];

@@ -10,7 +10,7 @@ describe('shrinking', () => {
   test('finds the few that it takes, whatever they are', async () => {
     const numbers = Array.from({ length: 40 }, (_, at) => at);
     await fc.assert(
-      fc.asyncProperty(fc.subarray(numbers, { maxLength: 4 }), async (needed) => {
+      fc.property(fc.subarray(numbers, { maxLength: 4 }), async (needed) => {
         const fails = (some: readonly number[]): Promise<boolean> =>
           Promise.resolve(needed.every((one) => some.includes(one)));
         expect(await fewest(numbers, fails)).toEqual(needed);

@@ -12,7 +12,6 @@ import { headers, played, REQUEST } from '../http2/played.js';
 import { data, message } from '../raw-client.js';
 import { until } from '../support.js';
 import {
-  asyncProperty,
   array,
   assert,
   constantFrom,
@@ -80,10 +79,10 @@ describe('what a server reads', () => {
       const said = texts.map((text) => Buffer.from(text).toString('latin1'));
       expect(heard).toEqual(['begun', ...said, 'end']);
     };
-    await assert(asyncProperty(array(bytes), cuts, cuts, check));
+    await assert(property(array(bytes), cuts, cuts, check));
   });
 
-  test('is never more than it allows, and no nonsense makes it throw', () => {
+  test('is never more than it allows, and no nonsense makes it throw', async () => {
     const huge = Buffer.from([0, 0xff, 0xff, 0xff, 0xff]);
     const { push, heard, call } = called();
     push(headers(1));
@@ -93,7 +92,7 @@ describe('what a server reads', () => {
     expect(heard).toEqual(['begun', 'refused']);
     const kinds = constantFrom(0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 200);
     const flags = integer({ min: 0, max: 255 });
-    assert(
+    await assert(
       property(kinds, flags, uint8Array(), (kind, flag, payload) => {
         const server = called();
         server.push(headers(1));

@@ -26,18 +26,18 @@ describe('header fields', () => {
     ]);
   });
 
-  test('are read as they were written', () => {
+  test('are read as they were written', async () => {
     const text = string({ unit: 'binary-ascii', maxLength: 300 });
-    assert(
+    await assert(
       property(array(tuple(text, text)), (fields) => {
         expect(new HpackDecoder().decode(encodeFields(fields))).toEqual(fields);
       }),
     );
   });
 
-  test('that are none are refused, whatever the bytes are', () => {
+  test('that are none are refused, whatever the bytes are', async () => {
     const decoder = new HpackDecoder();
-    assert(
+    await assert(
       property(uint8Array({ maxLength: 100 }), (bytes) => {
         try {
           expect(Array.isArray(decoder.decode(Buffer.from(bytes)))).toBe(true);

@@ -58,7 +58,7 @@ test('header fields arrive as any client of HTTP/2 encodes them', async () => {
 });
 
 describe('a connection', () => {
-  test('survives any frame, or is closed: nothing makes the server throw', () => {
+  test('survives any frame, or is closed: nothing makes the server throw', async () => {
     const frame = integer({ min: 0, max: 10 }).chain((type) =>
       uint8Array({ maxLength: 30 }).chain((payload) =>
         constantFrom(0, 1, 4, 5, 8, 0x20, 0x2d).chain((flags) =>
@@ -68,7 +68,7 @@ describe('a connection', () => {
         ),
       ),
     );
-    assert(
+    await assert(
       property(array(frame, { maxLength: 12 }), (frames) => {
         const { push, written } = played(ANSWERS);
         push(headers(1));
@@ -79,7 +79,7 @@ describe('a connection', () => {
     );
   });
 
-  test('does not depend on how the bytes are cut', () => {
+  test('does not depend on how the bytes are cut', async () => {
     const bytes = Buffer.concat([
       headers(1),
       frameOf(FrameType.Data, 8, 1, Buffer.from('\x03hello\0\0\0', 'latin1')),
@@ -108,7 +108,7 @@ describe('a connection', () => {
       }
       expect(heard.join('')).toBe('1: 3 fieldshello youend3: 4 fields!end');
     };
-    assert(property(array(integer({ min: 1, max: 40 }), { minLength: 1 }), check));
+    await assert(property(array(integer({ min: 1, max: 40 }), { minLength: 1 }), check));
   });
 
   test('forgets a call that was given up, before and after its answer', () => {

@@ -41,7 +41,7 @@ describe('a token bucket', () => {
     expect(unlimited.waitMs(0)).toBe(0);
   });
 
-  test('never allows more than its rate and one burst, if the client waits as it should', () => {
+  test('never allows more than its rate and one burst, if the client waits as it should', async () => {
     const steps = array(tuple(integer({ min: 0, max: 3000 }), integer({ min: 1, max: 50 })));
     const check = (requests: [number, number][]): void => {
       const bucket = new TokenBucket(20);
@@ -54,7 +54,7 @@ describe('a token bucket', () => {
         allowed += tokens;
       }
     };
-    assert(property(steps, check));
+    await assert(property(steps, check));
   });
 });
 
