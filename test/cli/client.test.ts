@@ -35,6 +35,14 @@ test('says that the output is not complete if its disk is full', () => {
   expect(status).toBe(6);
 });
 
+test.each(['kvs-client', 'kvs-server', 'kvs-viewleader'])('%s refuses an old Node.js', (name) => {
+  const program = fileURLToPath(new URL(`../../bin/${name}.js`, import.meta.url));
+  const old = `data:text/javascript,Object.defineProperty(process.versions,'node',{value:'24.1.0'})`;
+  const { status, stderr } = spawnSync(process.execPath, ['--import', old, program, '--version']);
+  expect(String(stderr)).toBe(`${name}: needs Node.js 26 or newer; this is 24.1.0\n`);
+  expect(status).toBe(1);
+});
+
 describe('usage', () => {
   test('excess arguments are counted and not repeated, because one may be a secret', async () => {
     const { stderr } = await kvsClient(['set', 'key', 'two', 'secret\nwords']);
