@@ -56,11 +56,9 @@ test('the chart has the version of the programs', () => {
 });
 
 test('the image has one version of Node.js, which CI tests', () => {
-  const tested = parse(read('.github/workflows/ci.yml')).jobs.ci.strategy.matrix.node as number[];
+  const tested = read('.github/workflows/ci.yml').match(/(?<=node-version: )\d+/g)!;
   const bases = new Set(read('deploy/Containerfile').match(/(?<=^FROM )\S+/gm));
-  expect(tested.map((major) => `docker.io/library/node:${major}-slim`)).toContain(
-    [...bases].join(),
-  );
+  expect([...bases]).toEqual(tested.map((major) => `docker.io/library/node:${major}-slim`));
 });
 
 describeWith('helm')('the chart', () => {
