@@ -289,7 +289,11 @@ class Run {
     for (const what of refusals) this.violations.push({ promise: 'coverage', what, keys: [] });
     coverage.expect(...kindsSentBy((by) => by === 'plain' || (this.limits[by] ?? 0) > 0));
     const { ordered = 0, watchers = 0 } = this.limits;
-    const impossible = ordered + watchers > 0 || this.hasHostile ? LYING_DISK_KINDS : [];
+    const impossible = [
+      ...(ordered + watchers > 0 || this.hasHostile ? LYING_DISK_KINDS : []),
+      // `beginPlannedStop` leaves out slow clusters.
+      ...(this.limits.slow === true ? ['fault lasting stopped'] : []),
+    ];
     coverage.expect(...FAULT_KINDS.filter((kind) => !impossible.includes(kind)));
     if (this.hasHostile) coverage.expect(...HOSTILE_KINDS);
     coverage.expect(
