@@ -122,10 +122,16 @@ function ensureHome(): void {
   }
 }
 
+/** Commander lists the excess arguments after their number, and one may be a secret. */
+const EXCESS_ARGUMENTS = /^(error: too many arguments[^:]* got \d+):.*/s;
+
 /** Converts an error of Commander; null if it only exited after `--help` or `--version`. */
 export function usageFailure(error: CommanderError, program: string): Failure | null {
   if (error.exitCode === 0) return null;
-  const [first = '', ...rest] = error.message.replace(/^error: |\.$/g, '').split('\n');
+  const [first = '', ...rest] = error.message
+    .replace(EXCESS_ARGUMENTS, '$1')
+    .replace(/^error: |\.$/g, '')
+    .split('\n');
   const hint = [...rest, `see ${program} --help`].join(' ');
   // Without any argument, Commander has printed only the help.
   return CommandError.usage(first === '(outputHelp)' ? 'a command is missing' : first, hint);
@@ -143,7 +149,7 @@ export function withoutArguments(error: CommanderError): CommanderError {
     .replace(/^(error: unknown (?:command|option)) '.*'/s, '$1')
     .replace(/ (?:argument|value) '.*'( from env '\w+')? is invalid/s, '$1 is invalid')
     .replace(/command-argument is invalid for (argument '[^']*')/, '$1 is invalid')
-    .replace(/^(error: too many arguments.*? got \d+).*/s, '$1\nquote values that contain spaces;');
+    .replace(EXCESS_ARGUMENTS, '$1\nquote values that contain spaces;');
   return new CommanderError(error.exitCode, error.code, message);
 }
 

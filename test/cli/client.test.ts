@@ -43,6 +43,12 @@ test.each(['kvs-client', 'kvs-server', 'kvs-viewleader'])('%s refuses an old Nod
   expect(status).toBe(1);
 });
 
+test.each(['kvs-server', 'kvs-viewleader'])('%s does not repeat an excess argument', (name) => {
+  const program = fileURLToPath(new URL(`../../bin/${name}.js`, import.meta.url));
+  const { stderr } = spawnSync(process.execPath, [program, '--', '-secret']);
+  expect(String(stderr)).toMatch(/too many arguments.* but got 1; see /);
+});
+
 describe('usage', () => {
   test('excess arguments are counted and not repeated, because one may be a secret', async () => {
     const { stderr } = await kvsClient(['set', 'key', 'two', 'secret\nwords']);
