@@ -19,12 +19,18 @@ type Group = keyof typeof GROUPS;
 const HISTORY = { bytes: 256 * 1024 };
 const IN_FLIGHT = 128;
 const PARTS = 3;
+/**
+ * Every key begins with it, and each scan asks for another part of it as a prefix. A server would
+ * answer a repeated range from the rows that it has just read (`SharedReads`), without LevelDB.
+ */
+const PREFIX = 'abcdefghijklmnopqrstuvwxyz0123456789/';
 const NOISE = randomBytes(2 ** 20);
 
 /** The records of one namespace. Their number and size never change. */
 export class LiveData {
   /** Number of times that all records were written. */
   turns = 0;
+  private scans = 0;
   /** The last acknowledged value of each key. */
   private readonly values = new Map<string, Buffer>();
 
@@ -94,8 +100,9 @@ export class LiveData {
 
   /** Scans all keys, past those that were deleted. Throws if an answer is wrong. */
   async scan(): Promise<void> {
+    const prefix = PREFIX.slice(0, 1 + (this.scans++ % PREFIX.length));
     let found = 0;
-    for await (const { key, value } of this.space.scan()) {
+    for await (const { key, value } of this.space.scan({ prefix })) {
       this.check(Buffer.from(key).toString(), value);
       found += 1;
     }
@@ -112,7 +119,7 @@ export class LiveData {
 
 function keyOf(group: Group, turn: number, index: number): string {
   const [ofTurn, own] = [turn, index].map((number) => String(number).padStart(6, '0'));
-  return group === 'queue' ? `${group}/${ofTurn}/${own}` : `${group}/${own}`;
+  return PREFIX + (group === 'queue' ? `${group}/${ofTurn}/${own}` : `${group}/${own}`);
 }
 
 async function inParallel(tasks: readonly (() => Promise<void>)[]): Promise<void> {

@@ -8,9 +8,10 @@ import { MEMORY_FILE } from './collector.js';
 
 /**
  * The second cheapest attempt of each read counts. The scrub and compactions only add CPU time, but
- * the cheapest can be 0, because the kernel reports the time of a running thread late.
+ * the cheapest can be 0, because the kernel reports the time of a running thread late. Samples of a
+ * cost vary by about 10 %. With a quarter of the attempts, their noise alone can exceed `ALLOWED`.
  */
-const ATTEMPTS = 6;
+const ATTEMPTS = 24;
 const WAIT_MS = 60_000;
 /** The file that a server keeps for a full disk. It has no data. */
 const RESERVE = 'reserve';
