@@ -82,6 +82,12 @@ export function ratiosOf(samples: readonly Sample[], cell: Cell, other: string):
     .filter((ratio) => Number.isFinite(ratio));
 }
 
+/** Returns the median of `ratiosOf`; undefined if no round has both sides. */
+export function ratioOf(samples: readonly Sample[], cell: Cell, other: string): number | undefined {
+  const ratios = ratiosOf(samples, cell, other);
+  return ratios.length > 0 ? quantile(ratios, 0.5) : undefined;
+}
+
 function byRound(samples: readonly Sample[], { row, side, figure }: Cell): Map<number, number> {
   const some = samples.filter((one) => {
     return one.row === row && one.side === side && one.figures[figure] !== undefined;

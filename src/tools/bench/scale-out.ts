@@ -13,7 +13,7 @@ import { CpuCell } from '../harness/cpu-cell.js';
 import { errorsOf, figuresOf, loopCpuMs, ratiosText } from './figures.js';
 import { type KvsSystem, startKvs } from './kvs.js';
 import { READ, transactions, WRITE } from './mixes.js';
-import { namesIn, type Sample, valueOf } from './results.js';
+import { namesIn, ratiosOf, type Sample } from './results.js';
 import { ONLY, option, type Runner, type Scenario, type Settings } from './runner.js';
 import type { Surroundings } from './system.js';
 import { markdown } from './tables.js';
@@ -71,12 +71,7 @@ export const SCALE_OUT: Scenario<Options> = {
   async measure(runner, settings) {
     // Without the permission, the run ends here.
     new CpuCell('trial').remove();
-    // One cluster runs at a time, because idle ones would take CPU time from it.
-    for (const servers of settings.servers) {
-      await runner.attempt(`${servers} servers`, () => {
-        return runner.within((around) => measureSize(runner, around, servers, settings));
-      });
-    }
+    await runner.within((around) => measureSizes(runner, around, settings));
   },
 };
 
@@ -84,23 +79,26 @@ function sizesOf(list: string): number[] {
   return list.split(',').map((size) => wholeNumber(1, 100)(size));
 }
 
-async function measureSize(
+/** The clusters take turns in each row, because the speed of a machine drifts within minutes. */
+async function measureSizes(
   runner: Runner,
   around: Surroundings,
-  servers: number,
-  { rounds, seconds, warmUp, records }: Options,
+  { servers: sizes, seconds, warmUp, records }: Options,
 ): Promise<void> {
-  const cluster = await LimitedCluster.start(runner, around, servers, records * servers);
   const rows = [...WRITES, READS].filter(({ row }) => runner.selects(row));
-  await cluster.prepare(rows, warmUp * servers);
-  for (const [round, row] of runner.inTurns(rows.filter((one) => one !== READS))) {
-    await cluster.measure(row, round, seconds);
+  const clusters: LimitedCluster[] = [];
+  for (const servers of sizes) {
+    const cluster = await LimitedCluster.start(runner, around, servers, records * servers);
+    await cluster.prepare(rows, warmUp * servers);
+    clusters.push(cluster);
   }
   // The reads come last, because writes would run on the additional logs.
-  if (!rows.includes(READS)) return;
-  await cluster.shareRoles();
-  for (let round = 1; round <= rounds; round += 1)
-    await cluster.measure(READS, round, READ_SECONDS);
+  for (const row of rows) {
+    if (row === READS) for (const cluster of clusters) await cluster.shareRoles();
+    for (const [round, cluster] of runner.inTurns(clusters)) {
+      await cluster.measure(row, round, row === READS ? READ_SECONDS : seconds);
+    }
+  }
 }
 
 /** A cluster whose servers have their event loops in control groups. The view leader is in none. */
@@ -214,13 +212,13 @@ function watchViews({ client }: KvsSystem): () => { epochs: number; marks: strin
   };
 }
 
-/** Divides medians, because the rounds of different clusters do not run at the same time. */
 function summaryOf(samples: readonly Sample[]): string {
   const sides = namesIn(samples, 'side');
   const [first = ''] = sides;
   const lines = namesIn(samples, 'row').map((row) => {
-    const rate = (side: string) => valueOf(samples, { row, side, figure: 'perSecond' }) ?? NaN;
-    const ratios = sides.map((side) => [rate(side) / rate(first)].filter(Number.isFinite));
+    const ratios = sides.map((side) =>
+      ratiosOf(samples, { row, side, figure: 'perSecond' }, first),
+    );
     return [row, ...ratios.map(ratiosText)];
   });
   return markdown([[`peak rate ÷ ${first}`, ...sides], ...lines], 1);

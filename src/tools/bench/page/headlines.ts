@@ -1,6 +1,6 @@
 // The three figures with which docs/benchmarks.md begins.
-import { type Figure, quantile, threeDigits } from '../figures.js';
-import { ratiosOf, type Results, samplesOf, valueOf } from '../results.js';
+import { type Figure, threeDigits } from '../figures.js';
+import { ratioOf, type Results, samplesOf, valueOf } from '../results.js';
 import { SCENARIOS } from '../scenarios.js';
 
 /** Returns the link to the section of a scenario. */
@@ -16,10 +16,9 @@ export function headlinesOf(results: Results): string {
 
   const writes = { row: 'writes, 64 in flight', side: 'kvs', figure: 'perSecond' } as const;
   const rate = threeDigits(of('millions', writes.row, writes.side, writes.figure));
-  const ratios = ratiosOf(samplesOf(results, 'millions'), writes, 'etcd');
-  const toEtcd = threeDigits(ratios.length > 0 ? quantile(ratios, 0.5) : NaN);
-  const sets = (side: string): number => of('scale-out', 'set', side, 'perSecond');
-  const growth = threeDigits(sets('6 servers') / sets('3 servers'));
+  const toEtcd = threeDigits(ratioOf(samplesOf(results, 'millions'), writes, 'etcd') ?? NaN);
+  const sets = { row: 'set', side: '6 servers', figure: 'perSecond' } as const;
+  const growth = threeDigits(ratioOf(samplesOf(results, 'scale-out'), sets, '3 servers') ?? NaN);
   const join = (figure: Figure): string =>
     threeDigits(of('join', 'a server joins and receives its buckets', '3 servers', figure));
   const records = /[\d,]+ records/.exec(results['join']?.[0]?.extent ?? '')?.[0];

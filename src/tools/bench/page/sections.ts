@@ -32,8 +32,8 @@ export const LEADING: Readonly<Record<string, Section>> = {
 several: each server's event loop is limited to 0.15 of a core, or 0.1 for reads, so only the ratios
 apply to real machines. A \`setr\` writes two keys, which are random or share a
 [hash tag](nodejs.md#hash-tags). The reads are measured after each team has
-[shared the role](placement.md#teams) of its primary. The clusters run one after the other, and the
-ratios are those of the medians.`,
+[shared the role](placement.md#teams) of its primary. The clusters take turns, and the ratios are
+taken round by round.`,
     charts: [
       {
         name: 'growth',
