@@ -212,9 +212,9 @@ function watchViews({ client }: KvsSystem): () => { epochs: number; marks: strin
   };
 }
 
-function summaryOf(samples: readonly Sample[]): string {
-  const sides = namesIn(samples, 'side');
-  const [first = ''] = sides;
+function summaryOf(samples: readonly Sample[]): string | undefined {
+  const [first = '', ...sides] = namesIn(samples, 'side');
+  if (sides.length === 0) return undefined;
   const lines = namesIn(samples, 'row').map((row) => {
     const ratios = sides.map((side) =>
       ratiosOf(samples, { row, side, figure: 'perSecond' }, first),

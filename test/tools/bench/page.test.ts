@@ -101,8 +101,8 @@ test('the first section has the throughput by the number of servers, and its rat
   });
   const [, first] = pageOf({ ...SAVED, 'scale-out': [{ ...resultOf('a'), samples }] }).split('## ');
   expect(first!.match(/^.*×.*/gm)).toEqual([
-    '| set | **1×** | **2×** |',
-    '| setr of random keys | **1×** | **0.5×** |',
+    '| set | **2×** |',
+    '| setr of random keys | **0.5×** |',
   ]);
 });
 
