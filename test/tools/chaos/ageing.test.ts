@@ -1,6 +1,8 @@
 import { expect, test } from '@jest/globals';
 
-import { thirdsOf } from '../../../src/tools/chaos/ageing/measures.js';
+import type { KvsClient } from '../../../src/client/index.js';
+import { LiveData } from '../../../src/tools/chaos/ageing/data.js';
+import { readCost, thirdsOf } from '../../../src/tools/chaos/ageing/measures.js';
 
 test('a figure grows if its last third exceeds the second by over 10 %', () => {
   const series = {
@@ -14,4 +16,24 @@ test('a figure grows if its last third exceeds the second by over 10 %', () => {
   });
   const growing = thirdsOf(samples).filter(({ isGrowing }) => isGrowing);
   expect(growing.map(({ name }) => name)).toEqual(['leaks', 'is not measured']);
+});
+
+test('the scans of one measurement have different ranges, so that each reads LevelDB', async () => {
+  const records = new Map<string, Buffer>();
+  const prefixes: string[] = [];
+  const space = {
+    set: (key: string, value: Buffer) => records.set(key, value),
+    scan({ prefix }: { prefix: string }) {
+      prefixes.push(prefix);
+      return Array.from(records, ([key, value]) => ({ key, value }));
+    },
+  };
+  const client = { admin: { namespaces: { create() {} } }, namespace: () => space };
+  const data = await LiveData.create(client as unknown as KvsClient, 'hashed');
+  await readCost(
+    { servers: [], parts: [() => data.scan()] },
+    { servers: [], parts: [async () => {}] },
+  );
+  expect(prefixes.length).toBeGreaterThan(1);
+  expect(new Set(prefixes).size).toBe(prefixes.length);
 });
