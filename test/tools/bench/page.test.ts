@@ -201,3 +201,32 @@ describe('the README', () => {
     expect(bySize.at(-1)).toBeLessThan(bySize[0]!);
   });
 });
+
+test('the sizing guide has the loads and the use of the saved results', () => {
+  const reader = (scenario: string) => (row: string, figure: Figure) =>
+    valueOf(samplesOf(SAVED, scenario), { row, side: 'kvs', figure })!;
+  const [millions, production, large] = [reader('millions'), reader('production'), reader('large')];
+  const rate = (perSecond: number) => Number(perSecond.toPrecision(2)).toLocaleString('en');
+  const cores = (of: typeof large, row: string) =>
+    (of(row, 'cpuSeconds') / of(row, 'seconds')).toFixed(1);
+  const coresOfCalls = (row: string) =>
+    ((millions(row, 'perSecond') * millions(row, 'serverMicroseconds')) / 1e6).toFixed(1);
+  const space = (row: string) =>
+    `${large(row, 'memoryMiB').toFixed()} MiB of 1 GiB | ${(large(row, 'diskMiB') / 1024).toFixed(1)} GiB`;
+  const [reads, writes] = ['reads, 64 in flight', 'writes, 64 in flight'];
+  const [first, last, mixed] = ['write up to 1 GB', 'write up to 10 GB', 'mixed load'];
+  const watched = '20,000 single writes, watched';
+
+  const cells = [
+    `${rate(millions(reads, 'perSecond'))} reads/s or ${rate(millions(writes, 'perSecond'))} writes/s`,
+    `${rate(20_000 / production(watched, 'seconds'))} watched writes/s`,
+    `${rate(large(first, 'perSecond'))} writes/s`,
+    `${rate(large(last, 'perSecond'))} writes/s or ${rate(large(mixed, 'perSecond'))} mixed ops/s`,
+    `3 | ${coresOfCalls(reads)} or ${coresOfCalls(writes)}`,
+    `3 | ${cores(production, watched)}`,
+    `1 | ${cores(large, first)} | ${space(first)}`,
+    `1 | ${cores(large, last)} or ${cores(large, mixed)} | ${space(last)}`,
+  ];
+  const guide = read('docs/production.md');
+  expect(cells.filter((text) => !guide.includes(`| ${text} |`))).toEqual([]);
+});
