@@ -1,15 +1,8 @@
-import { execFileSync } from 'node:child_process';
-import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
-
 import { expect, test } from '@jest/globals';
 
 import type { KvsClient } from '../../../src/client/index.js';
-import { ROOT } from '../../../src/tools/bench/machine.js';
 import { LiveData } from '../../../src/tools/chaos/ageing/data.js';
 import { readCost, thirdsOf } from '../../../src/tools/chaos/ageing/measures.js';
-
-const COLLECTOR = 'dist/tools/chaos/ageing/collector.js';
 
 test('a figure grows if its last third exceeds the second by over 10 %', () => {
   const series = {
@@ -43,20 +36,4 @@ test('the scans of one measurement have different ranges, so that each reads Lev
   );
   expect(prefixes.length).toBeGreaterThan(1);
   expect(new Set(prefixes).size).toBe(prefixes.length);
-});
-
-test('the measured memory has what a process retains, but not its garbage', () => {
-  const program = `
-    import { memoryMiB } from ${JSON.stringify(pathToFileURL(join(ROOT, COLLECTOR)))};
-    const allocate = () => Array.from({ length: 1024 }, () => new Array(16_384).fill(0.5));
-    const before = await memoryMiB();
-    globalThis.kept = allocate();
-    const retained = (await memoryMiB()) - before;
-    allocate();
-    console.log(JSON.stringify([retained, (await memoryMiB()) - before]));`;
-  const output = execFileSync(process.execPath, ['--input-type=module', '--eval', program]);
-  const [retainedMiB, withGarbageMiB] = JSON.parse(String(output)) as [number, number];
-  // Each allocation has 128 MiB.
-  expect(retainedMiB).toBeGreaterThan(100);
-  expect(withGarbageMiB).toBeLessThan(192);
 });

@@ -1,4 +1,4 @@
-// Preloaded into daemons to find leaks. At SIGUSR2 it writes `memoryMiB` into a file.
+// Preloaded into the daemons of the ageing run. At SIGUSR2 it writes `memoryMiB` into a file.
 import { renameSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -2,7 +2,6 @@
 // server in the same seconds, because the speed of a shared machine varies by a factor of two.
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import process from 'node:process';
 
 import { Daemon, type LocalCluster, waitFor } from '../../harness/local-cluster.js';
 import { MEMORY_FILE } from './collector.js';
@@ -17,12 +16,7 @@ const WAIT_MS = 60_000;
 /** The file that a server keeps for a full disk. It has no data. */
 const RESERVE = 'reserve';
 
-/** Lets each process that is started from now on load `collector.js`. */
-export function preloadCollector(): void {
-  process.env['NODE_OPTIONS'] = `--import ${new URL('collector.js', import.meta.url).href}`;
-}
-
-/** Returns `memoryMiB` of a daemon that was started after `preloadCollector`. */
+/** Returns `memoryMiB` of a daemon that has loaded `collector.js`. */
 export async function memoryOf(daemon: Daemon): Promise<number> {
   const path = join(daemon.directory, MEMORY_FILE);
   rmSync(path, { force: true });

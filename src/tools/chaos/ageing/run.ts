@@ -12,7 +12,6 @@ import { type Kind, KINDS, LiveData } from './data.js';
 import {
   diskOf,
   memoryOf,
-  preloadCollector,
   readCost,
   type Reads,
   Restarts,
@@ -54,7 +53,7 @@ export async function age(
   say: (line: string) => void,
 ): Promise<void> {
   process.env['KVS_TEST_SIZES'] = String(seed);
-  preloadCollector();
+  process.env['NODE_OPTIONS'] = `--import ${new URL('collector.js', import.meta.url).href}`;
   const [cluster, reference] = [create({ leaderOptions: LEADER_OPTIONS }), create({ leaders: 0 })];
   await Promise.all([cluster.start(LASTING), reference.start(1)]);
   await cluster.settled(LASTING, SETTLE_MS);

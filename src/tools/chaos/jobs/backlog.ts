@@ -1,3 +1,5 @@
+import process from 'node:process';
+
 import { Queue, setDefaultBackendFactory } from 'bullmq';
 
 import { bullmqBackend } from '../../../client/adapters/bullmq.js';
@@ -5,15 +7,7 @@ import { HISTORY_BYTES } from '../../../client/adapters/bullmq/store.js';
 import { connect } from '../../../client/index.js';
 import { waitFor } from '../../harness/local-cluster.js';
 import type { NewCluster } from '../../harness/temporary-clusters.js';
-import {
-  cpuMsOf,
-  diskOf,
-  meanOf,
-  memoryOf,
-  preloadCollector,
-  type Sample,
-  thirdsOf,
-} from '../ageing/measures.js';
+import { cpuMsOf, diskOf, meanOf, memoryOf, type Sample, thirdsOf } from '../ageing/measures.js';
 import { coverage } from '../coverage.js';
 import {
   type JobData,
@@ -49,7 +43,8 @@ export async function standingBacklog(
   jobs: number,
   say: (line: string) => void,
 ): Promise<void> {
-  preloadCollector();
+  process.env['NODE_OPTIONS'] =
+    `--import ${new URL('../ageing/collector.js', import.meta.url).href}`;
   const [cluster, reference] = [create(), new ReferenceLoad(create({ leaders: 0 }))];
   await Promise.all([cluster.start(SERVERS), reference.start()]);
   await cluster.settled(SERVERS);

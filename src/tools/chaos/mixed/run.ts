@@ -6,7 +6,6 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { connect, type KvsClient } from '../../../client/index.js';
 import { credentialsOf } from '../../../transport/security/credentials.js';
 import type { LocalCluster } from '../../harness/local-cluster.js';
-import { preloadCollector } from '../ageing/measures.js';
 import { coverage, FAULTS } from '../coverage.js';
 import { Records } from '../growth.js';
 import { checkWorkload } from '../scenarios.js';
@@ -52,7 +51,6 @@ export async function mixedLoad(
     say(`KVS_TEST_SIZES=${SIZES_SEED}`);
     coverage.expect(...Object.values(REACHED));
   }
-  preloadCollector();
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
   const client = await connect(cluster.clientOptions);
@@ -103,7 +101,7 @@ async function runRound(stage: Stage, round: number, options: MixedOptions): Pro
     await workload.start();
     await records.during(pace * WRITES_PER_SECOND, () => pause(250 * seconds));
     const lasting = [cluster.leader, ...cluster.servers.slice(0, LASTING)];
-    const used = await sampleOf(lasting, dirname(cluster.leader.directory));
+    const used = sampleOf(lasting, dirname(cluster.leader.directory));
     const sample = { ...used, 'writes: latency, ms': records.medianMs };
     const load = await records.during(pace * WRITES_PER_SECOND, async () => {
       const healed = cause(event, stage).then(() =>

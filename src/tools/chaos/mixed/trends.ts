@@ -1,8 +1,7 @@
 import { execFileSync } from 'node:child_process';
-import { readdirSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 
 import type { Daemon } from '../../harness/local-cluster.js';
-import { memoryOf } from '../ageing/measures.js';
 
 /** Figures of one moment, by name. Each name ends with a key of `ALLOWED`. */
 export type Sample = Readonly<Record<string, number>>;
@@ -16,15 +15,12 @@ const ALLOWED = {
   'latency, ms': { factor: 2, more: 1 },
 } as const;
 
-/**
- * Reads the memory and the open files of processes, and the disk use of a directory, on Linux. The
- * memory excludes garbage and the free heap, which vary by more than `ALLOWED` without any leak.
- */
-export async function sampleOf(daemons: readonly Daemon[], directory: string): Promise<Sample> {
+/** Reads the memory and the open files of processes, and the disk use of a directory, on Linux. */
+export function sampleOf(daemons: readonly Daemon[], directory: string): Sample {
   const sample: Record<string, number> = {};
-  for (const daemon of daemons) {
-    const { name, ports } = daemon;
-    sample[`${name}: memory, MiB`] = await memoryOf(daemon);
+  for (const { name, ports } of daemons) {
+    const status = readFileSync(`/proc/${ports!.pid}/status`, 'utf8');
+    sample[`${name}: memory, MiB`] = Number(/VmRSS:\s+(\d+)/.exec(status)![1]) / 1024;
     sample[`${name}: open files`] = readdirSync(`/proc/${ports!.pid}/fd`).length;
   }
   // `du` fails for a file that is deleted meanwhile, and still prints the sum.
