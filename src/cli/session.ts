@@ -54,7 +54,7 @@ export interface Surroundings {
 export interface Target extends Pick<ClientIdentity, 'certsDir' | 'tls' | 'user' | 'token'> {
   readonly leader?: string;
   readonly server?: string;
-  readonly timeoutMs?: number;
+  readonly timeoutMs?: number | undefined;
 }
 
 /** Returns the options with which the library connects to a target. */
@@ -85,6 +85,11 @@ export class Session {
   endsItself = false;
   /** After Ctrl-C a command has this time to clean up, and to report what it has done. */
   shutdownMs = 500;
+  /**
+   * True if the command's calls wait behind its own earlier ones. Unless `--timeout` is given, they
+   * then have the library's default timeout, which is extended while the servers make progress.
+   */
+  hasBacklog = false;
   private stdinTaken = false;
   /** The embedded store of `--data-dir`. */
   private store: Attachment | null = null;
@@ -211,7 +216,11 @@ export class Session {
   }
 
   async withClient<T>(use: (client: KvsClient) => Promise<T>): Promise<T> {
-    const client = await this.surroundings.connect(this.target);
+    const { target } = this;
+    const hasDeadline = !this.hasBacklog || this.rankOf('timeout') >= 0;
+    const client = await this.surroundings.connect(
+      hasDeadline ? target : { ...target, timeoutMs: undefined },
+    );
     try {
       return await use(client);
     } finally {

@@ -1,9 +1,13 @@
 // Programs that call faster than a healthy cluster serves them, with default settings (R3).
-import { expect, jest, test } from '@jest/globals';
+import { join } from 'node:path';
 
+import { describe, expect, jest, test } from '@jest/globals';
+
+import { Exit } from '../../src/cli/exit-code.js';
 import type { KvsError } from '../../src/client/index.js';
 import { peakBytes } from '../../src/tools/chaos/fuzz.js';
-import { clientOf, startCluster, untilLogs } from './support.js';
+import { Relay } from '../../src/tools/harness/relay.js';
+import { afterTest, clientOf, startCluster, temporaryDirectory, untilLogs } from './support.js';
 
 jest.setTimeout(300_000);
 
@@ -69,4 +73,49 @@ test('an abort sends none of the writes in the backlog', async () => {
   for (const error of (await Promise.all(calls)).slice(2500)) {
     expect(error).toMatchObject({ code: 'ABORTED', outcome: 'not-done' });
   }
+});
+
+describe('commands that write 16 MiB at once through a link of 2 MiB/s', () => {
+  const [RECORDS, VALUE_BYTES] = [256, 65_536];
+  const rows = Array.from({ length: RECORDS }, (_, id) => {
+    return `${JSON.stringify({ id, text: 'x'.repeat(VALUE_BYTES) })}\n`;
+  }).join('');
+  const IMPORT = ['import', '-', '--format', 'ndjson'];
+
+  /** Runs a command on a new cluster, and counts the records there afterwards. */
+  async function runSlowly(args: readonly string[], input?: string) {
+    const cluster = await startCluster(1);
+    const link = await Relay.to(cluster.servers[0]!.listen);
+    afterTest(() => link.close());
+    link.bytesPerSecond.up = 2 * 2 ** 20;
+    const { code, stderr } = await cluster.client([...args, '--server', link.address], input);
+    return { code, stderr, records: await (await clientOf(cluster)).count() };
+  }
+
+  test('import completes', async () => {
+    expect(await runSlowly(IMPORT, rows)).toMatchObject({ code: 0, records: RECORDS });
+  });
+
+  test('restore completes', async () => {
+    const [source, file] = [await startCluster(1), join(temporaryDirectory(), 'backup.kvs')];
+    await source.client(IMPORT, rows);
+    await source.client(['backup', file]);
+    expect(await runSlowly(['restore', file])).toMatchObject({ code: 0, records: RECORDS });
+  });
+
+  test('bench completes', async () => {
+    const load = ['--records', `${RECORDS}`, '--value-size', `${VALUE_BYTES}`];
+    const args = ['bench', ...load, '--workload', 'c', '--duration', '100ms'];
+    expect(await runSlowly(args)).toMatchObject({ code: 0, records: RECORDS });
+  });
+
+  test('del completes', async () => {
+    const keys = Array.from({ length: 4096 }, (_, at) => String(at).padEnd(4096, 'x'));
+    expect(await runSlowly(['del', ...keys])).toMatchObject({ code: 0, stderr: '' });
+  });
+
+  test('--timeout remains a deadline for each write', async () => {
+    const { code, stderr } = await runSlowly([...IMPORT, '--timeout', '5s'], rows);
+    expect([code, stderr]).toEqual([Exit.Unknown, expect.stringContaining('the import stopped')]);
+  });
 });

@@ -282,6 +282,7 @@ async function restore(
   }
   noteGaps(session, contents);
   await session.attach(() => restoring.checkForNewStore(contents, options, source));
+  session.hasBacklog = true;
   await session.withClient(async (client) => {
     const startMs = performance.now();
     const progress = new Progress(session.surroundings.stderr, 'restore:');

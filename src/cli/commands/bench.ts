@@ -99,6 +99,7 @@ async function bench(session: Session, options: BenchOptions): Promise<void> {
   const { run } = await import('../workload/run.js');
   const workload = new Workload({ mix, records: options.records, prefix: options.prefix });
   const progress = stderr.isTTY === true ? new Progress(stderr, 'bench:') : null;
+  session.hasBacklog = true;
   await session.withKeys(async ({ client: kvs, space }) => {
     const client = session.namespace === undefined ? kvs : kvs.namespace(space.name);
     if (options.load) await load(session, workload, client, progress);

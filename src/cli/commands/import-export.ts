@@ -92,6 +92,7 @@ async function importFile(session: Session, file: string, options: ImportOptions
   try {
     const { format, found, rows } = await openRows(source, options);
     session.output.note(`${file === '-' ? 'standard input' : file}: ${found}`);
+    session.hasBacklog = true;
     await session.withClient(async (client) => {
       const progress = new Progress(stderr, 'import:');
       const load = new Load(client, session.namespace, prefix, progress);
