@@ -206,7 +206,11 @@ function makeClientProgram(surroundings: Surroundings): Command {
         .default('text'),
     )
     .addOption(
-      setting('--timeout <duration>', 'longest time that an operation may take')
+      setting(
+        '--timeout <duration>',
+        'longest time that an operation may take; if it is not set, writes of import, restore, ' +
+          'bench and del may wait for 60s while the cluster makes progress',
+      )
         .argParser(parseTimeout)
         .default(5000, '5s'),
     )
