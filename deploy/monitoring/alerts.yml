@@ -32,6 +32,14 @@ groups:
           summary: '{{ $value }} buckets of {{ $labels.job }} can be neither read nor written.'
           runbook_url: docs/alerts.md#kvsbucketsunavailable
 
+      - alert: KvsWritesMissing
+        expr: max by (job, server) (kvs_server_kept_buckets) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Only {{ $labels.server }} has some acknowledged writes. Read its copy with kvs-server --extract, and give it up with kvs-client server resume --accept-data-loss.'
+          runbook_url: docs/alerts.md#kvswritesmissing
+
       - alert: KvsTooFewReplicas
         expr: max by (job) (kvs_buckets_unserved{reason="too_few_replicas"}) > 0
         for: 2m

@@ -32,11 +32,14 @@ export interface NamedServer {
   readonly numberOf: (id: string) => number | undefined;
 }
 
+export function numbersIn({ members }: GetStatusResponse): NamedServer['numberOf'] {
+  return (id) => members.find(({ member }) => member?.id === id)?.member?.ordinal;
+}
+
 export async function serverNamed(session: Session, name: string): Promise<NamedServer> {
   const status = await session.surroundings.status(session.target);
   const [id = name] = idsIn(status, [name]);
-  const numberOf = (one: string): number | undefined =>
-    status.members.find(({ member }) => member?.id === one)?.member?.ordinal;
+  const numberOf = numbersIn(status);
   const server = numberOf(id);
   return { id, server, who: `server ${server ?? id}`, numberOf };
 }

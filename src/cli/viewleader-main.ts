@@ -185,7 +185,7 @@ export function main(argv: string[]): Promise<number> {
       setting(
         '--degrade-after <duration>',
         'time after which writes continue with fewer copies than --min-in-sync, if no server can ' +
-          'make another; by default 30s, or --replace-after if that is less',
+          'make another; by default never, but a set of two copies continues after 30s',
       ).argParser(parseDuration),
     )
     .addOption(

@@ -116,13 +116,18 @@ export function warningsOf(findings: HealthFindings): string[] {
 }
 
 export function isOk(findings: HealthFindings): boolean {
-  return hasAll(findings) && warningsOf(findings).length === 0;
+  return hasAll(findings) && !missesWrites(findings) && warningsOf(findings).length === 0;
 }
 
 /** True if all keys can be read and written. */
 export function servesAll(findings: HealthFindings): boolean {
   const { trial, up } = findings;
   return up > 0 && trial !== null && withoutReads(findings) + withoutWrites(findings) === 0;
+}
+
+/** True if a server keeps acknowledged writes that the in-sync replicas lack (D2). */
+export function missesWrites({ answer }: HealthFindings): boolean {
+  return answer.members.some(({ member }) => member?.keptBuckets && stageOf(member) !== 'removed');
 }
 
 /** Counts buckets that cannot be read, by the view leader's report or by the trial. */
@@ -146,7 +151,7 @@ function hasAll(findings: HealthFindings): boolean {
   return servesAll(findings) && down === 0 && answer.underReplicated === 0 && answer.brake === '';
 }
 
-/** Returns the verdict in a few words. `critical`: some keys cannot be read or written. */
+/** Returns the verdict in a few words. `critical`: keys cannot be used, or lack writes. */
 export function healthOf(findings: HealthFindings): {
   readonly level: 'good' | 'warning' | 'critical';
   readonly text: string;
@@ -159,6 +164,7 @@ export function healthOf(findings: HealthFindings): {
   if (closed > 0) return { level, text: `${plural(closed, 'bucket')} unavailable` };
   const readOnly = withoutWrites(findings);
   if (readOnly > 0) return { level, text: `${plural(readOnly, 'bucket')} without writes` };
+  if (missesWrites(findings)) return { level, text: 'acknowledged writes are missing' };
   if (isOk(findings)) return { level: 'good', text: 'ok' };
   const lack = hasAll(findings) ? 'warnings' : 'fewer servers or copies than wanted';
   return { level: 'warning', text: `serving, with ${lack}` };

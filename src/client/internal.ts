@@ -11,6 +11,8 @@ import type {
   FinalizeUpgradeResponse,
   GetStatusResponse,
   RestoreViewRequest,
+  ResumeServersRequest,
+  ResumeServersResponse,
 } from '../wire/gen/kvs/v1/leader.js';
 import type { Bytes, CallOptions } from './api/calls.js';
 import type { CausalKeys } from './api/causal.js';
@@ -125,6 +127,8 @@ export interface Internals {
   restoreView(request: RestoreViewRequest): Promise<Epoch>;
   /** Records a good backup whose instant was `ageMs` ago. Resolves to the epoch that has it. */
   recordBackup(ageMs: number): Promise<Epoch>;
+  /** Lets servers continue with outdated copies, or without the writes that they keep. */
+  resumeServers(request: ResumeServersRequest): Promise<ResumeServersResponse>;
   /** Activates the newest protocol version. Fails with `UPGRADE_INCOMPLETE`. */
   finalizeUpgrade(): Promise<FinalizeUpgradeResponse>;
   /**
@@ -195,6 +199,10 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
     async recordBackup(ageMs) {
       const hint = '`kvs-client status` shows the last backup';
       return (await views.commands.ask('recordBackup', { ageMs }, { hint })).epoch;
+    },
+    resumeServers(request) {
+      const hint = '`kvs-client status` shows the outdated and the kept copies';
+      return views.commands.ask('resumeServers', request, { hint });
     },
     finalizeUpgrade() {
       const hint =

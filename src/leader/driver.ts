@@ -17,7 +17,7 @@ import type {
 } from '../core/view-leader/operator-commands.js';
 import { cannot, type OperatorRefusal, unchanged } from '../core/view-leader/operator-refusal.js';
 import type { RegisterAnswer, Registrant } from '../core/view-leader/registration.js';
-import type { Removal } from '../core/view-leader/server-removal.js';
+import type { Removal, Resumption } from '../core/view-leader/server-removal.js';
 import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-commands.js';
 import type { Finalized, LeaderBuild } from '../core/view-leader/upgrade.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
@@ -170,6 +170,14 @@ export class LeaderDriver {
       return operator.remove(id, acceptLoss, dryRun);
     };
     return dryRun ? remove() : this.changed(remove);
+  }
+
+  /** Like `remove`, for servers with outdated copies or kept writes. */
+  async resume(ids: readonly string[], acceptLoss: boolean): Promise<Resumption> {
+    return this.changed(() => {
+      this.host.tick();
+      return this.machine.operator.resume(ids, acceptLoss);
+    });
   }
 
   async changeSettings(wanted: SettingsChange, dryRun: boolean): Promise<SettingsAnswer> {

@@ -1,6 +1,7 @@
 import type { Ordinal } from '../core/common/ids.js';
 import { isSlow } from '../core/view/slow-members.js';
 import { isDrained, isExpected, isUp, type View } from '../core/view/view.js';
+import { keepersIn } from '../core/view-leader/outdated-warnings.js';
 import type { LeaderStatus, MemberStatus } from '../core/view-leader/status.js';
 import {
   type MetricsPage,
@@ -123,6 +124,15 @@ function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View):
     'kvs_server_clock_skew_seconds',
     'How far the wall clock of the server is ahead of the view leader; 0 within 2 s',
     byServer(({ skewMs }) => skewMs / 1000),
+  );
+  page.gauge(
+    'kvs_server_kept_buckets',
+    'Buckets in which the server keeps acknowledged writes that the in-sync replicas lack',
+    status &&
+      keepersIn(view).map(({ address, id, keptBuckets }) => [
+        { server: address, id },
+        keptBuckets!,
+      ]),
   );
   page.gauge(
     'kvs_server_records',

@@ -148,6 +148,12 @@ export function leaderService(
       if (!isOpen) unsubscribe();
     },
     removeServer: whenReady(remove),
+    resumeServers: whenReady(async (driver, { request }, done) => {
+      const answer = await driver.resume(request.ids, request.acceptDataLoss);
+      if (!answer.ok) return done(commandError(answer));
+      const { lost: bucketsLost, older, discarded: bucketsDiscarded } = answer;
+      done(null, { epoch: driver.view.epoch, bucketsLost, older: [...older], bucketsDiscarded });
+    }),
     changeSettings: whenReady(async (driver, { request }, done) => {
       const { dryRun, ...given } = request;
       const answer = await driver.changeSettings(given, dryRun);

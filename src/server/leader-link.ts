@@ -66,7 +66,7 @@ const RECOVERING: ErrorCode = 'RECOVERING';
 const WARN_MS = 10_000;
 
 /** What a server reports about itself when it registers. `view`: its newest durable view. */
-export type Description = Omit<RegisterRequest, 'epoch' | 'viewAtMs' | 'view'> & {
+export type Description = Omit<RegisterRequest, 'epoch' | 'viewAtMs' | 'view' | 'isFirst'> & {
   readonly view: View | null;
 };
 
@@ -240,6 +240,7 @@ export class LeaderLink {
     const channel = finder.channelTo(address);
     const request: RegisterRequest = {
       ...own,
+      isFirst: !this.registered,
       epoch: known?.epoch ?? 0,
       viewAtMs: known?.atMs,
       view: known !== null && this.isViewWanted ? viewToWire(known) : undefined,

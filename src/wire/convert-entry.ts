@@ -176,6 +176,7 @@ export function metaToWire(meta: ReplicaMeta): wire.ReplicaMeta {
     intents: meta.intents.map(entryToWire),
     decisions: meta.decisions.map(entryToWire),
     origins: meta.origins.map((origin) => ({ ...origin, buckets: [...origin.buckets] })),
+    terms: [...(meta.terms ?? [])],
   };
 }
 
@@ -199,6 +200,7 @@ export function metaFromWire(meta: wire.ReplicaMeta): ReplicaMeta {
     intents: meta.intents.map(entryFromWire),
     decisions: meta.decisions.map(entryFromWire),
     origins: meta.origins,
+    ...(meta.terms.length > 0 && { terms: meta.terms }),
     causal: null,
   };
 }

@@ -24,6 +24,8 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         sizes: [...message.sizes],
         begun: [...message.begun],
         unverified: [...message.unverified],
+        outdated: [...message.outdated],
+        marks: [...message.marks],
         settling: [...message.settling],
         seals: message.seals.map(sealToWire),
         copies: message.copies.map((one) => ({ ...one })),

@@ -99,7 +99,9 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   beaconAnswer: plain('beaconAnswer'),
   pulse: plain('pulse'),
   pulseAnswer: plain('pulseAnswer'),
-  learnProbe: plain('learnProbe'),
+  termsRequest: plain('termsRequest'),
+  termsAnswer: { ...plain('termsAnswer'), toWire: (one) => ({ ...one, terms: [...one.terms] }) },
+  learnProbe: { ...plain('learnProbe'), toWire: (one) => ({ ...one, terms: [...one.terms] }) },
   learnState: plain('learnState'),
   snapshotChunk: {
     toWire: (message) => ({ ...message, meta: metaToWire(message.meta) }),

@@ -19,7 +19,7 @@ export function memberFromWire(member: wire.Member): Member {
   const state = Object.values(MemberState).find((known) => known === (member.state as number));
   if (state === undefined)
     throw new WireError(`a server in the cluster view has the unknown state ${member.state}`);
-  const { slowness, build, emptied, launch, ...more } = member;
+  const { slowness, build, emptied, launch, keptBuckets, resumedIn, ...more } = member;
   return {
     ...more,
     state,
@@ -27,6 +27,8 @@ export function memberFromWire(member: wire.Member): Member {
     ...(build && { build }),
     ...(emptied && { emptied }),
     ...(launch && { launch }),
+    ...(keptBuckets && { keptBuckets }),
+    ...(resumedIn && { resumedIn }),
   };
 }
 
@@ -34,21 +36,22 @@ export function sealToWire(seal: Seal): wire.Seal {
   return { ...seal, mates: [...seal.mates], empties: [...seal.empties] };
 }
 
-function rowToWire({ seal, ...row }: LogRow): wire.LogRow {
+function rowToWire({ seal, mark, ...row }: LogRow): wire.LogRow {
   const { buckets, replicas, target, before } = row;
   const lists = { buckets: [...buckets], replicas: [...replicas], target: [...target] };
   const ending = (row.ending ?? []).map((one) => {
-    return { log: one.log, buckets: [...one.buckets], target: [...one.target] };
+    return { log: one.log, buckets: [...one.buckets], target: [...one.target], mark: one.mark };
   });
-  return { ...row, ...lists, before: [...before], ending, seal: seal && sealToWire(seal) };
+  return { ...row, ...lists, before: [...before], ending, seal: seal && sealToWire(seal), mark };
 }
 
-function rowFromWire({ seal, ...row }: wire.LogRow): LogRow {
+function rowFromWire({ seal, mark, ...row }: wire.LogRow): LogRow {
   if ([row.replicas, row.target, row.before].some((set) => new Set(set).size < set.length)) {
     throw new WireError(`the cluster view is invalid: log ${row.log} names a server twice`);
   }
-  const ending = row.ending.length === 0 ? null : row.ending;
-  return { ...row, ending, ...(seal && { seal }) };
+  const former = row.ending.map(({ mark: its, ...one }) => ({ ...one, ...(its && { mark: its }) }));
+  const ending = former.length === 0 ? null : former;
+  return { ...row, ending, ...(seal && { seal }), ...(mark && { mark }) };
 }
 
 /** Enters rows into a table. Throws WireError if a bucket has no log, or a row names no server. */

@@ -9,6 +9,7 @@ import { MOST_USAGES } from '../core/common/shares.js';
 import { LAUNCH_LIMITS } from '../core/view/launch.js';
 import { WEIGHTS } from '../core/view-leader/registration.js';
 import { MOST_EMPTIES } from '../core/view/seals.js';
+import { MOST_TERMS } from '../core/view/terms.js';
 import { MOST_SLOW_AFTER_MS, MOST_STRIKES } from '../core/view/slow-members.js';
 import type { ENUMS, FIELDS, REQUESTS } from './gen/fields.js';
 import {
@@ -140,6 +141,8 @@ const KEYS = many(LIMITS.getrKeys, KEY, Code.TooLarge);
 /** Number of parts into which a comparison of causal records divides a range of keys. */
 const LEAVES = 64;
 
+const TERMS = many(MOST_TERMS);
+
 const VIEW = {
   Member: {
     ordinal: SERVER,
@@ -152,6 +155,8 @@ const VIEW = {
     incarnation: NUMBER,
     shard: whole(0, LIMITS.servers),
     givenUp: EPOCH,
+    keptBuckets: SMALL,
+    resumedIn: EPOCH,
     certificate: NAME,
   },
   Launch: {
@@ -181,6 +186,7 @@ const VIEW = {
     ending: many(MOST_BUCKETS),
   },
   Seal: { log: LOG, last: NUMBER, ballot: NUMBER, empties: many(MOST_EMPTIES), mates: SERVERS },
+  Term: { log: LOG, ballot: NUMBER, beganMs: NUMBER, last: NUMBER, lastWrite: NUMBER },
   EmptyEntry: { previousBallot: NUMBER, version: NUMBER, atMs: NUMBER },
   EndingLog: { log: LOG, buckets: many(MOST_BUCKETS, BUCKET), target: SERVERS },
   ViewChange: {
@@ -414,6 +420,9 @@ const LEADER = {
     sizes: many(MOST_SIZES),
     begun: LOGS,
     unverified: LOGS,
+    outdated: LOGS,
+    marks: EACH_BUCKET,
+    keptBuckets: SMALL,
     unreleased: LOGS,
     keptForDamage: LOGS,
     settling: LOGS,
@@ -481,6 +490,7 @@ const LEADER = {
   GetStatusRequest: {},
   ListEpochsRequest: { after: NUMBER },
   RemoveServerRequest: { id: TEXT },
+  ResumeServersRequest: { ids: SERVER_IDS },
   ChangeViewRequest: { servers: SERVER_IDS },
   DrainServerRequest: { id: TEXT },
   CreateNamespaceRequest: {
@@ -601,12 +611,14 @@ const PEERS = {
     clockMs: NUMBER,
   },
   Beacon: { epoch: EPOCH, sentMs: TIME },
-  BeaconAnswer: { epoch: EPOCH, sentMs: TIME },
+  BeaconAnswer: { epoch: EPOCH, sentMs: TIME, wallMs: TIME },
+  TermsRequest: { bucket: BUCKET, epoch: EPOCH },
+  TermsAnswer: { bucket: BUCKET, terms: TERMS },
   Pulse: { sentMs: TIME },
   PulseAnswer: { sentMs: TIME, loadMs: TIME },
   SizeReport: { sizes: many(MOST_SIZES), epoch: EPOCH, sentMs: TIME },
   SizeAck: { sentMs: TIME },
-  LearnProbe: ROLE,
+  LearnProbe: { ...ROLE, terms: TERMS },
   LearnState: {
     ...ROLE,
     last: NUMBER,
@@ -635,6 +647,7 @@ const PEERS = {
     decisions: RECORDS,
     clockMs: NUMBER,
     origins: many(LIMITS.frameCount),
+    terms: TERMS,
   },
   Origin: { log: LOG, first: NUMBER, last: NUMBER, buckets: many(MOST_BUCKETS, BUCKET) },
   Record: { key: ROW_NAME, value: ROW, version: NUMBER, ttlMs: TTL },

@@ -101,6 +101,8 @@ export class LeaderHarness implements LeaderOutbox {
   inDoubt: (row: LogRow) => boolean = () => false;
   /** Servers that have not adopted the newest view. */
   readonly behind = new Set<number>();
+  /** Any further fields of each server's heartbeats. */
+  readonly more = new Map<number, Partial<Heartbeat>>();
   readonly leader: ViewLeader;
 
   constructor(
@@ -192,6 +194,7 @@ export class LeaderHarness implements LeaderOutbox {
       highestVersion: this.highestVersions.get(server) ?? 0,
       absorbedEpoch: this.absorbed.get(server) ?? 0,
       ...this.spaceOf(server),
+      ...this.more.get(server),
     });
     this.leader.step(server, beat, this.now, this);
     this.leader.flush(this.now, this.now, this);
@@ -306,8 +309,12 @@ export class LeaderHarness implements LeaderOutbox {
 }
 
 /** A view leader whose first servers have joined. */
-export function founded(servers: number, more: Partial<ViewParameters> = {}): LeaderHarness {
-  const harness = new LeaderHarness(null, more);
+export function founded(
+  servers: number,
+  more: Partial<ViewParameters> = {},
+  times: Partial<LeaderSettings> = {},
+): LeaderHarness {
+  const harness = new LeaderHarness(null, more, times);
   for (let server = 1; server <= servers; server += 1) harness.register(server);
   harness.pass(1000);
   return harness;

@@ -16,7 +16,7 @@ import { peerMessageFromWire, peerMessageToWire } from '../../src/wire/convert-p
 import * as kv from '../../src/wire/gen/kvs/v1/kv.js';
 import { HeartbeatRequest } from '../../src/wire/gen/kvs/v1/leader.js';
 import { PeerMessage } from '../../src/wire/gen/kvs/v1/peer.js';
-import { answer, log, messages, operation, seal, small, some, whole } from './support.js';
+import { answer, log, messages, operation, seal, small, some, term, whole } from './support.js';
 import * as fc from '../support/properties.js';
 
 describe('between servers', () => {
@@ -100,6 +100,10 @@ describe('to the view leader', () => {
               fileSystem: fc.string({ maxLength: 20 }),
             }),
           ),
+          outdated: some(small),
+          marks: some(term),
+          keptBuckets: small,
+          isClockWrong: fc.boolean(),
           stall: fc.option(fc.record({ buckets: some(small), awaited: some(small), ms: whole })),
         })
         .map((fields): message.LeaderMessage => message.Heartbeat.of(fields)),

@@ -134,6 +134,14 @@ const result = fc.record(
   },
 );
 
+export const term = fc.record({
+  log,
+  ballot: whole,
+  beganMs: whole,
+  last: whole,
+  lastWrite: whole,
+});
+
 const meta = fc.record({
   // Both ends have the buckets of the log in their view.
   buckets: fc.constant([]),
@@ -148,6 +156,7 @@ const meta = fc.record({
   intents: some(entry),
   decisions: some(entry),
   origins: some(fc.record({ log: small, first: whole, last: whole, buckets: some(small) })),
+  terms: fc.array(term, { minLength: 1, maxLength: 3 }),
   // The causal store never travels in a snapshot.
   causal: fc.constant(null),
 });
@@ -202,6 +211,9 @@ const unsealedRow = fc.record({
 const row = fc.oneof(
   unsealedRow,
   fc.tuple(unsealedRow, seal).map(([one, own]) => ({ ...one, seal: own })),
+  fc.tuple(unsealedRow, term).map(([one, mark]) => {
+    return { ...one, mark, ending: one.ending?.map((former) => ({ ...former, mark })) ?? null };
+  }),
 );
 const member = fc.record({
   ordinal: server,
@@ -447,7 +459,10 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     sentMs,
     isFull: flag,
     isShort: flag,
+    wallMs: sentMs,
   }),
+  termsRequest: of('termsRequest', { bucket: few, epoch }),
+  termsAnswer: of('termsAnswer', { bucket: few, terms: some(term), isVerified: flag }),
   pulse: of('pulse', { sentMs }),
   pulseAnswer: of('pulseAnswer', { sentMs, loadMs: sentMs }),
   sizeReport: of('sizeReport', {
@@ -457,7 +472,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     isFirst: flag,
   }),
   sizeAck: of('sizeAck', { sentMs }),
-  learnProbe: of('learnProbe', role),
+  learnProbe: of('learnProbe', { ...role, terms: some(term) }),
   learnState: of('learnState', {
     ...role,
     commitPoint: whole,

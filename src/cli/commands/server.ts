@@ -9,7 +9,7 @@ import { isDrained, isDraining, type View } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { count, plural } from '../output.js';
-import { type NamedServer, serverIds, serverNamed } from '../server-ids.js';
+import { idsIn, type NamedServer, numbersIn, serverIds, serverNamed } from '../server-ids.js';
 import type { Session } from '../session.js';
 import { follow, takenBack } from '../view-change.js';
 
@@ -29,7 +29,9 @@ interface RemoveOptions {
 
 /** Adds `server`, which removes servers. */
 export function addServerCommands(program: Command, session: Session): void {
-  const server = program.command('server').description('take servers out of the cluster');
+  const server = program
+    .command('server')
+    .description('take servers out of the cluster, or resume them');
   server
     .command('ok-to-stop')
     .description('check that all keys stay readable and writable without these servers')
@@ -63,6 +65,18 @@ export function addServerCommands(program: Command, session: Session): void {
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client server remove 3 --dry-run')
     .action((id: string, options: RemoveOptions) => remove(session, id, options));
+  server
+    .command('resume')
+    .description(
+      'let servers continue that wait with an outdated data directory, or that keep writes ' +
+        'which the replicas lack',
+    )
+    .argument('<servers...>', 'numbers, ids or addresses, as `status` names them')
+    .addOption(
+      new Option('--accept-data-loss', 'give these writes up; otherwise only name the loss'),
+    )
+    .addHelpText('after', '\nExample:\n  $ kvs-client server resume 1 2')
+    .action((names: string[], options: RemoveOptions) => resume(session, names, options));
 }
 
 async function okToStop(session: Session, names: readonly string[]): Promise<void> {
@@ -202,16 +216,7 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
   await session.withClient(async (client) => {
     const answer = await client.admin.servers.remove(id, { acceptDataLoss, dryRun });
     const { epoch, buckets, bucketsLost, older, preview } = answer;
-    const fields = {
-      server,
-      id,
-      epoch,
-      buckets,
-      buckets_lost: bucketsLost,
-      ...(answer.mayHaveCausalWrites && { may_have_causal_writes: true }),
-      buckets_older: older.reduce((sum, copies) => sum + copies.buckets, 0),
-      older: older.map((copies) => ({ ...copies, server: numberOf(copies.server) })),
-    };
+    const fields = { server, id, epoch, buckets, ...lossFields(answer, numberOf) };
     if (preview !== undefined) {
       const held = `${who} has ${plural(buckets, 'replica')}`;
       const command = `kvs-client server remove ${server} --accept-data-loss`;
@@ -233,9 +238,44 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
   });
 }
 
+async function resume(session: Session, names: string[], options: RemoveOptions): Promise<void> {
+  const status = await session.surroundings.status(session.target);
+  const numberOf = numbersIn(status);
+  const ids = idsIn(status, names);
+  const request = { ids, acceptDataLoss: options.acceptDataLoss === true };
+  await session.withClient(async (client) => {
+    const answer = await internals(client).resumeServers(request);
+    const { epoch, bucketsLost, older, bucketsDiscarded } = answer;
+    const lines = [
+      `resumed server ${ids.map(numberOf).join(', ')} at epoch ${epoch}`,
+      ...(bucketsLost + older.length > 0 ? lossLines(answer, options, numberOf) : []),
+      ...(bucketsDiscarded > 0
+        ? [`the kept writes of ${plural(bucketsDiscarded, 'bucket')} are deleted`]
+        : []),
+    ];
+    const fields = { servers: ids.map(numberOf), epoch, ...lossFields(answer, numberOf) };
+    await session.output.result(
+      { ...fields, buckets_discarded: bucketsDiscarded },
+      lines.join('\n'),
+    );
+  });
+}
+
+type Losses = Pick<Removed, 'bucketsLost' | 'older'> & { readonly mayHaveCausalWrites?: boolean };
+
+function lossFields(losses: Losses, numberOf: NamedServer['numberOf']): object {
+  const { bucketsLost, older, mayHaveCausalWrites } = losses;
+  return {
+    buckets_lost: bucketsLost,
+    ...(mayHaveCausalWrites && { may_have_causal_writes: true }),
+    buckets_older: older.reduce((sum, copies) => sum + copies.buckets, 0),
+    older: older.map((copies) => ({ ...copies, server: numberOf(copies.server) })),
+  };
+}
+
 /** Describes the data that is lost, or would be lost, with the server. */
 function lossLines(
-  removed: Removed,
+  removed: Losses,
   { dryRun }: RemoveOptions,
   numberOf: NamedServer['numberOf'],
 ): string[] {

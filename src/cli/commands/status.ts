@@ -9,6 +9,7 @@ import {
   isOk,
   memberStateOf,
   serversOf,
+  missesWrites,
   servesAll,
   statusFrom,
   warningsOf,
@@ -39,7 +40,7 @@ export async function showStatus(session: Session): Promise<void> {
   const findings = await look(session);
   const { answer, trial, leaderProblem, up, down, isFromOldView } = findings;
   const isServing = servesAll(findings);
-  if (!isServing) session.exitCode = Exit.Unavailable;
+  if (!isServing || missesWrites(findings)) session.exitCode = Exit.Unavailable;
   const change = answer.viewChange;
   const warnings = warningsOf(findings).map((warning) => session.advice(warning));
   const backupAgeMs = Math.max(0, Date.now() - answer.backupMs);

@@ -23,7 +23,7 @@ export class CausalClock {
   private ticked = 0;
 
   constructor(
-    private readonly host: { readonly wallMs: number },
+    private readonly host: { readonly ownWallMs: number },
     /** Latest clock of any write that this server has received. */
     private highest: number,
   ) {
@@ -35,7 +35,7 @@ export class CausalClock {
   }
 
   get time(): number {
-    return this.host.wallMs * STEPS;
+    return this.host.ownWallMs * STEPS;
   }
 
   /** Returns the clock of a write for which the client chose none. */

@@ -67,3 +67,9 @@ export const LIMITS = {
   /** Time to live of a lease: about 285 years, as in etcd. */
   leaseTtlMs: 9e12,
 } as const;
+
+/**
+ * Wall clocks that differ by at most this agree, ms. Two servers that agree with a third one differ
+ * by less than the `TIME_ERROR` that causal namespaces tolerate.
+ */
+export const TOLERATED_SKEW_MS = 2000;

@@ -83,6 +83,8 @@ export type AdminErrorCode =
   | 'LAST_SHARD'
   /** A server knows a later epoch than the view leader. */
   | 'LEADER_IS_BEHIND'
+  /** The servers neither wait with outdated copies, nor keep writes that the replicas lack. */
+  | 'NOTHING_TO_RESUME'
   /** The namespace, user, permission or token does not exist. */
   | 'NOT_FOUND'
   /** The view leader is a standby. */
@@ -107,7 +109,7 @@ export type AdminErrorCode =
   | 'SERVER_IS_GIVEN_UP'
   /** The server is up: drain it and stop it first. */
   | 'SERVER_IS_UP'
-  /** The data directory of a server is an old copy. */
+  /** Another copy of the data directory has started while this server ran. */
   | 'STALE_INCARNATION'
   /** A new server has registered before the view leader admits any. It tries again. */
   | 'TOO_EARLY'

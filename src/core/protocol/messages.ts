@@ -18,6 +18,7 @@ import type {
 import type { ConditionalWrite, StoredRecord } from '../common/operation.js';
 import type { Code } from '../common/codes.js';
 import type { Usage } from '../common/shares.js';
+import type { Term, Terms } from '../view/terms.js';
 import type { Seal, View, ViewDelta } from '../view/view.js';
 
 /** Server to server: entries of one log, in order, after (`previousSequence`, its ballot). */
@@ -102,6 +103,23 @@ export interface Tail {
   readonly clockMs: number;
 }
 
+/** Requests the terms of the log that has this bucket: see `server/kept-copies.ts`. */
+export interface TermsRequest {
+  readonly type: 'termsRequest';
+  readonly bucket: BucketId;
+  /** Only an in-sync replica that has adopted this epoch answers. */
+  readonly epoch: Epoch;
+}
+
+export interface TermsAnswer {
+  readonly type: 'termsAnswer';
+  readonly bucket: BucketId;
+  /** They include the entries that the sender has not applied. */
+  readonly terms: Terms;
+  /** See `ReplicaState.verified`. */
+  readonly isVerified: boolean;
+}
+
 /** Primary to secondary: requests a renewal of the lease; see `replication/primary-lease.ts`. */
 export interface Beacon {
   readonly type: 'beacon';
@@ -123,6 +141,8 @@ export interface BeaconAnswer {
   readonly isFull: boolean;
   /** See `FullDisks.isShort`. */
   readonly isShort: boolean;
+  /** The sender's own wall clock, ms since 1970; 0: unknown. See `WallClock`. */
+  readonly wallMs: number;
 }
 
 /** Measures how long a commit waits for the receiver; see `replication/pace-monitor.ts`. */
@@ -145,6 +165,8 @@ export interface LearnProbe {
   readonly type: 'learnProbe';
   readonly log: LogId;
   readonly ballot: Ballot;
+  /** Those of the primary's whole log. A learner with writes that they lack keeps its copy. */
+  readonly terms: Terms;
 }
 
 export interface LearnState {
@@ -153,7 +175,7 @@ export interface LearnState {
   readonly ballot: Ballot;
   readonly commitPoint: Sequence;
   readonly commitBallot: Ballot;
-  /** Number under which the learner will take one snapshot, should it need one. */
+  /** Number under which the learner will take one snapshot; 0 if it keeps its copy instead. */
   readonly transfer: number;
   /** Its last entry, committed or not. */
   readonly last: Sequence;
@@ -237,6 +259,8 @@ export interface ReplicaMeta {
   readonly decisions: readonly Entry[];
   /** Logs from which this one continues, for watches: see `replication/lineage.ts`. */
   readonly origins: readonly Origin[];
+  /** Absent if a build without terms has written the state. */
+  readonly terms?: Terms;
   /** Set for a causal store, which has nothing else; otherwise null. */
   readonly causal: CausalMeta | null;
 }
@@ -479,6 +503,8 @@ export type PeerMessage =
   | PrepareRefused
   | TailRequest
   | Tail
+  | TermsRequest
+  | TermsAnswer
   | Beacon
   | BeaconAnswer
   | Pulse
@@ -594,6 +620,12 @@ export class Heartbeat {
   readonly begun: readonly LogId[] = [];
   /** Logs that the server has not compared with other replicas since it started. */
   readonly unverified: readonly LogId[] = [];
+  /** Those of `unverified` in which it lacks the mark. */
+  readonly outdated: readonly LogId[] = [];
+  /** The last applied entry of each copy that has the mark of its log. */
+  readonly marks: readonly Term[] = [];
+  /** See `KeptCopies.evidence`. */
+  readonly keptBuckets: number = 0;
   /** Logs that it leads, and that are to fall below their floor: see `Primary.isSettling`. */
   readonly settling: readonly LogId[] = [];
   /** The logs that this process has sealed, because it stops. */
@@ -620,6 +652,8 @@ export class Heartbeat {
   readonly highestVersion: Version = 0;
   /** Its wall clock, ms since 1970; 0: unknown. */
   readonly wallMs: number = 0;
+  /** See `WallClock.isWrong`. */
+  readonly isClockWrong: boolean = false;
   /** Null until it is measured. */
   readonly disk: DiskUse | null = null;
 

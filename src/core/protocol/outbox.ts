@@ -30,6 +30,7 @@ export type LogRecord =
       readonly commitPoint: Sequence;
     }
   | { readonly type: 'cut'; readonly log: LogId; readonly sequence: Sequence }
+  | { readonly type: 'committed'; readonly log: LogId; readonly sequence: Sequence }
   | { readonly type: 'installed'; readonly log: LogId; readonly meta: ReplicaMeta }
   | ({ readonly type: 'received'; readonly log: LogId } & RecordCounts)
   | { readonly type: 'copied'; readonly log: LogId }

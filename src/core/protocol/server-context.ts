@@ -116,8 +116,10 @@ export interface Environment {
   readonly isKnown: boolean;
   /** Monotonic ms of the step being taken. */
   readonly now: number;
-  /** The wall clock of this machine, by which values expire, in whole ms since 1970. */
+  /** The time by which values of strong namespaces expire, in whole ms since 1970. */
   readonly wallMs: number;
+  /** Like `wallMs`, by this machine's clock even if the other servers disagree. */
+  readonly ownWallMs: number;
   /** Effects of the step being taken. */
   readonly outbox: Outbox;
   /** Returns a token for asynchronous work; `done` gets its completion, and the damage in it. */

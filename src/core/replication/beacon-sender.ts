@@ -22,7 +22,7 @@ export class BeaconSender {
   private sentMs = -Infinity;
   private probedMs = -Infinity;
 
-  constructor(private readonly host: LogHostWith<'lease' | 'throttle' | 'causal'>) {}
+  constructor(private readonly host: LogHostWith<'lease' | 'throttle' | 'causal' | 'wallClock'>) {}
 
   /** Sends the beacons with the next tick, due or not. */
   hasten(): void {
@@ -40,9 +40,9 @@ export class BeaconSender {
 
   /** Returns the answer of a secondary to its primary. */
   answerTo({ sentMs }: Beacon): BeaconAnswer {
-    const { view, diskSpace, self } = this.host;
+    const { view, diskSpace, self, ownWallMs: wallMs } = this.host;
     const [isFull, isShort] = [diskSpace.isFull(self), diskSpace.isShort(self)];
-    return { type: 'beaconAnswer', epoch: view.epoch, sentMs, isFull, isShort };
+    return { type: 'beaconAnswer', epoch: view.epoch, sentMs, isFull, isShort, wallMs };
   }
 
   send(primaries: ReadonlySet<Primary>): void {
@@ -58,8 +58,9 @@ export class BeaconSender {
     const neighbours = neighboursOf(view, self);
     const isStarting = awaitsView(this.host);
     // Every replica accepts causal writes, so it must know whether the other replicas have space.
-    // After a start, they may have a newer view, which they send in return.
-    for (const other of hasCausal(view) || isStarting ? [...neighbours, ...causal.receivers] : []) {
+    // After a start, they may have a newer view, which they send in return. They also have clocks.
+    const asksAll = hasCausal(view) || isStarting || this.host.wallClock.isInDoubt;
+    for (const other of asksAll ? [...neighbours, ...causal.receivers] : []) {
       if (!hasLeft(view.members.get(other))) peers.add(other);
     }
     if (isStarting) for (const other of this.witnesses(neighbours)) peers.add(other);

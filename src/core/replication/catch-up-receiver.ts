@@ -6,6 +6,7 @@ import type { Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, LearnProbe, SnapshotChunk } from '../protocol/messages.js';
 import { messageBytes } from '../protocol/message-size.js';
 import { wholeOf } from '../protocol/meta-pieces.js';
+import { lacks } from '../view/terms.js';
 import { hasLeft } from '../view/view.js';
 
 /** Further chunks are ignored. The bounded tables of a log are far smaller. */
@@ -53,12 +54,14 @@ export class CatchUpReceiver {
     this.ahead.clear();
     this.pieceBytes = 0;
     this.pieces = [];
+    // Without its ballot, a log that has taken another course gets a snapshot.
+    const isAstray = lacks(message.terms, state.termsUpTo(commitPoint).at(-1)!);
     host.outbox.sendAfter(from, {
       type: 'learnState',
       log: state.id,
       ballot: message.ballot,
       commitPoint,
-      commitBallot: state.ballotAt(commitPoint) ?? 0,
+      commitBallot: isAstray ? 0 : (state.ballotAt(commitPoint) ?? 0),
       transfer,
       last: state.last,
     });

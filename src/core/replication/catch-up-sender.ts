@@ -107,6 +107,7 @@ export class CatchUpSender {
       type: 'learnProbe',
       log: primary.state.id,
       ballot: primary.ballot,
+      terms: primary.state.termsUpTo(primary.state.last),
     });
   }
 
@@ -145,8 +146,12 @@ export class CatchUpSender {
       follower.counted = false;
       this.primary.tryCommit();
     }
+    if (message.transfer === 0) {
+      this.freePermit(follower);
+      return;
+    }
     // The learner's log may diverge: if the replicas were recovered from an old disk, it may have
-    // committed entries that they have lost.
+    // committed entries that they have lost. These changed no data, or it would keep its copy.
     const differs =
       message.commitPoint >= commitPoint &&
       state.ballotAt(message.commitPoint) !== message.commitBallot;

@@ -16,6 +16,7 @@ import { firstOf } from './lineage.js';
 import { logRun } from './secondary.js';
 import { ABSENT_MS } from '../view/replica-set-changes.js';
 import { entriesToSeal } from '../view/seals.js';
+import { lacks } from '../view/terms.js';
 import { isExpected, isUp, learnersOf, type LogRow } from '../view/view.js';
 
 /** Bytes of log entries in one answer. */
@@ -49,6 +50,8 @@ export interface LogEnd {
  *   secondary also waits for the other secondaries, which answer only if they have no newer row.
  * - All of them may be outdated, too. So their answers suffice only after `awaitsView`, and only
  *   for that row: see `Replicas.compareAgain`.
+ *
+ * Whatever the answers are, the check of an in-sync replica lasts while it `isOutdated`.
  *
  * If the entries are no longer in the other log, do not continue the applied ones, or do not fit on
  * the disk, the replica leaves the set and is copied again.
@@ -109,7 +112,10 @@ export class LogCheck {
   tick(): boolean {
     if (this.isDone) return true;
     const { host } = this;
-    if (host.now - this.sentMs >= host.settings.resendMs) this.ask();
+    if (host.now - this.sentMs < host.settings.resendMs) return false;
+    // No other log continues this one, so it has taken another course, or all are outdated.
+    if (this.isCompared) this.leave(NOBODY);
+    this.ask();
     return false;
   }
 
@@ -197,6 +203,11 @@ export class LogCheck {
 
   private get isDone(): boolean {
     if (this.state.verified) return true;
+    return this.isCompared && (this.isLearner || !isOutdated(this.state, this.row));
+  }
+
+  /** True when this log has all that the other servers offer. */
+  private get isCompared(): boolean {
     // A server that was removed after its answer sends no entries any more.
     const { asked, tails } = this;
     for (const server of tails.keys()) if (!asked.includes(server)) tails.delete(server);
@@ -259,13 +270,25 @@ export class LogCheck {
 
   /** Asks the view leader to remove this primary, because it cannot get the missing entries. */
   private giveUp(source: Ordinal): void {
+    if (this.leads) this.leave(this.isAlone ? source : NOBODY);
+  }
+
+  private leave(admit: Ordinal): void {
     const { state, host, row } = this;
-    if (!this.leads) return;
-    const admit = this.isAlone ? source : NOBODY;
     host.outbox.toLeader(
       reconfigure({ log: state.id, bucketEpoch: row.epoch, admit, evict: host.self }),
     );
   }
+}
+
+/**
+ * True if the copy lacks the mark of its log, and so an entry that was committed (D2). It then
+ * neither serves nor is a witness for another copy. No time and no further start changes that.
+ */
+export function isOutdated(state: ReplicaState | undefined, { mark }: LogRow): boolean {
+  if (mark === undefined) return false;
+  if (state === undefined) return true;
+  return lacks(state.terms.all, mark) && lacks(state.termsUpTo(state.last), mark);
 }
 
 function entriesToResume(state: ReplicaState, { seal }: LogRow): number | null {

@@ -52,12 +52,14 @@ export class PrimaryLease {
 
   /**
    * Records that `from`, whose view had `epoch`, answered a beacon of ours. An answer to a beacon
-   * of a former incarnation carries a time that is not in `sentMs`, and is ignored.
+   * of a former incarnation carries a time that is not in `sentMs`, and is ignored. Returns false
+   * for it.
    */
-  answer(from: Ordinal, epoch: Epoch, sentMs: number, ownEpoch: Epoch): void {
-    if (!this.sentMs.has(sentMs)) return;
+  answer(from: Ordinal, epoch: Epoch, sentMs: number, ownEpoch: Epoch): boolean {
+    if (!this.sentMs.has(sentMs)) return false;
     if (epoch <= ownEpoch) this.extend(from, sentMs);
     else this.ahead.set(from, { epoch, sentMs });
+    return true;
   }
 
   /** Call when this server has adopted `epoch`. Answers from newer views may count now. */

@@ -116,7 +116,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     readonly state: ReplicaState,
     private row: LogRow,
     private readonly host: LogHostWith<
-      'peers' | 'replicas' | 'lease' | 'pace' | 'causal' | 'throttle'
+      'peers' | 'replicas' | 'lease' | 'pace' | 'causal' | 'throttle' | 'wallClock'
     >,
     incarnation: number,
     takeover: TakeoverWait,
@@ -206,7 +206,13 @@ export class Primary<Operations extends LogOperations = LogOperations> {
 
   /** True when there are enough replicas and the log accepts entries. */
   get writable(): boolean {
-    return this.hasEnough && !this.isClosed && !this.isShrinkingWithin(SHRINK_WAIT_MS);
+    if (!this.hasEnough || !this.knowsTime) return false;
+    return !this.isClosed && !this.isShrinkingWithin(SHRINK_WAIT_MS);
+  }
+
+  /** False for a round trip after the wall clock has jumped, in which nothing may expire (TTL). */
+  get knowsTime(): boolean {
+    return this.host.wallClock.isComparedWith(this.row.replicas.length - 1);
   }
 
   /**

@@ -41,6 +41,8 @@ import {
 } from '../protocol/outbox.js';
 import { bare, expiryOf } from '../records/stored-value.js';
 import { PreparedEntries } from './prepared-entries.js';
+import { TermList } from './term-list.js';
+import { termOf, type Terms } from '../view/terms.js';
 import { bucketInPool } from '../view/key-location.js';
 import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
 
@@ -98,6 +100,10 @@ export class ReplicaState {
    * point. After a crash, the store can hold writes that the replay of the log has not reached yet.
    */
   blurredUpTo: Sequence = 0;
+  /** The commit point that a `committed` record or a replay has last stated. */
+  loggedCommit: Sequence = 0;
+  /** The terms up to the commit point. */
+  terms: TermList;
   private readonly list = new PreparedEntries(0);
   /** Batches of entries that follow `list`, not decoded yet. Most are decoded only at commit. */
   private runs: EntryRun[] = [];
@@ -191,6 +197,7 @@ export class ReplicaState {
     readonly buckets: readonly BucketId[],
     private readonly keySpace: KeySpace,
   ) {
+    this.terms = new TermList(id);
     const [first = 0] = buckets;
     this.pool = first - (first % Math.max(1, keySpace.bucketCount));
   }
@@ -280,8 +287,8 @@ export class ReplicaState {
   }
 
   /**
-   * Commits all remaining entries of a log that was split or merged. Call only if every replica has
-   * its End entry.
+   * Commits all remaining entries. Call only if every replica has the End entry of the log, or if
+   * this copy will not follow the log again.
    */
   commitAll(store: StateStore): void {
     while (this.commitPoint < this.last) this.commitNext(store);
@@ -350,6 +357,13 @@ export class ReplicaState {
     return this.ballotAt(this.last) ?? this.commitBallot;
   }
 
+  /** Returns the terms up to an entry that is not before the commit point. */
+  termsUpTo(end: Sequence): Terms {
+    const terms = new TermList(this.id, this.terms.all);
+    for (let at = this.commitPoint + 1; at <= end; at += 1) terms.add(this.prepared.get(at)!);
+    return terms.all;
+  }
+
   append(entry: Entry): void {
     this.prepared.append(entry);
     if (entry.version > this.highest) this.highest = entry.version;
@@ -384,6 +398,7 @@ export class ReplicaState {
   commitNext(store: StateStore): Entry {
     const entry = this.prepared.shift();
     this.commitBallot = entry.ballot;
+    this.terms.add(entry);
     if (entry.atMs > this.committedMs) {
       this.dedup.onPause(entry.atMs - this.committedMs);
       this.committedMs = entry.atMs;
@@ -594,6 +609,7 @@ export class ReplicaState {
       intents: Array.from(this.intents.values()),
       decisions: Array.from(this.decisions.values()),
       origins: this.origins,
+      terms: this.terms.all,
       causal: null,
     };
   }
@@ -617,6 +633,8 @@ export class ReplicaState {
     this.cursor = meta?.backfill?.cursor ?? null;
     this.received = { records: 0, bytes: 0, ...meta?.backfill?.received };
     this.origins = meta?.origins ?? [];
+    const last = termOf(this.id, this.commitBallot, this.commitPoint);
+    this.terms = new TermList(this.id, meta?.terms ?? [{ ...last, lastWrite: last.last }]);
     this.intents.clear();
     this.decisions.clear();
     for (const entry of meta?.intents ?? []) {

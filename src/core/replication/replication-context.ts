@@ -26,6 +26,8 @@ interface HeldReplicas {
 interface LogParts extends ServerParts {
   readonly replicas: HeldReplicas;
   readonly lease: PrimaryLease;
+  /** See `WallClock`. */
+  readonly wallClock: { readonly isInDoubt: boolean; isComparedWith(others: number): boolean };
   /** Counts the leases of all ordered namespaces that this server leads (R2). */
   readonly leaseTimers: Shares;
   /** The logs that this server runs: see `runningLogs`. */

@@ -1,6 +1,7 @@
 import type { BucketId, LogId } from '../common/ids.js';
 import { originsOf } from './lineage.js';
 import { inheritedRows } from '../protocol/request-results.js';
+import { joined, termOf } from '../view/terms.js';
 import { type KeySpace, ReplicaState } from './replica-state.js';
 
 /**
@@ -24,10 +25,12 @@ export function successorOf(
   const clockMs = Math.min(...metas.map((meta) => meta.clockMs));
   const tables = metas.map((meta) => ({ clockMs: meta.clockMs, rows: meta.dedup }));
   const state = new ReplicaState(log, buckets, keySpace);
+  const [sequence, ballot] = [highest((meta) => meta.sequence), highest((meta) => meta.ballot)];
   state.load({
     buckets,
-    sequence: highest(({ sequence }) => sequence),
-    ballot: highest(({ ballot }) => ballot),
+    sequence,
+    ballot,
+    terms: [...joined(former.map(({ terms }) => terms.all)), termOf(log, ballot, sequence)],
     version: highest(({ version }) => version),
     clockMs,
     life: 0,

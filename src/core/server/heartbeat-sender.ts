@@ -59,6 +59,7 @@ export class HeartbeatSender {
   constructor(
     private readonly host: LogHostWith<'integrity' | 'lease'> & {
       readonly isBusy: boolean;
+      readonly wallClock: { readonly isWrong: boolean };
       readonly loadMs: () => number;
     },
     private readonly incarnation: number,
@@ -168,6 +169,9 @@ export class HeartbeatSender {
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],
         begun,
         unverified: replicas.unverified,
+        outdated: replicas.outdated,
+        marks: replicas.marks,
+        keptBuckets: replicas.kept.evidence,
         settling,
         seals: replicas.seals,
         copies: replicas.copies(),
@@ -177,7 +181,8 @@ export class HeartbeatSender {
         isBusy: host.isBusy,
         disk,
         stall,
-        wallMs: host.wallMs,
+        wallMs: host.ownWallMs,
+        isClockWrong: host.wallClock.isWrong,
         usages: this.nearlyFull(primaries),
         lateMs: Math.round(Math.min(MOST_LATE_MS, Math.max(0, host.now - this.dueMs))),
         loadPercent: this.takeLoadPercent(),

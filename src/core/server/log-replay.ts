@@ -175,6 +175,11 @@ export class LogReplay {
         // The cut may be below the commit point, which was reached later. What came before is void.
         this.stateOf(record.log).cutAfter(record.sequence);
         break;
+      case 'committed': {
+        const state = this.logs.get(record.log);
+        if (state !== undefined) this.commitUpTo(state, record.sequence);
+        break;
+      }
       case 'installed': {
         const { log, meta } = record;
         const state = this.logs.get(log) ?? this.fresh(log, meta.buckets);
@@ -237,7 +242,7 @@ export class LogReplay {
         this.logs.delete(id);
         gone.push(id);
       }
-      state.matched = state.commitPoint;
+      state.matched = state.loggedCommit = state.commitPoint;
       state.blurredUpTo = state.last;
       // Never accept an older ballot than that of the last entry.
       state.promised = state.newestBallot;
@@ -333,6 +338,10 @@ export class LogReplay {
       state.cutAfter(entry.sequence - 1);
       if (entry.sequence > state.commitPoint) state.append(entry);
     }
+    this.commitUpTo(state, commitPoint);
+  }
+
+  private commitUpTo(state: ReplicaState, commitPoint: Sequence): void {
     const known = Math.max(this.commitPoints.get(state.id) ?? 0, commitPoint);
     this.commitPoints.set(state.id, known);
     while (state.commitPoint < Math.min(known, state.last)) state.commitNext(this.guarded);

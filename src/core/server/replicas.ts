@@ -27,20 +27,24 @@ import {
   answerTail,
   completeSealed,
   endOf,
+  isOutdated,
   lacksApplied,
   LogCheck,
 } from '../replication/log-check.js';
 import {
   type ReplicaMeta,
   type HeldCopy,
+  type LearnProbe,
   type Prepare,
   RefusedBecause,
   type Tail,
   type TailRequest,
+  type TermsRequest,
 } from '../protocol/messages.js';
 import type { ServedPrimary, Serving } from '../operations/serving.js';
 import { DEDUP_LIMITS, RequestResults } from '../protocol/request-results.js';
 import { Primary } from '../replication/primary.js';
+import { KeptCopies } from './kept-copies.js';
 import type { Recovered } from './log-replay.js';
 import {
   acknowledge,
@@ -62,7 +66,16 @@ import {
   runningLogs,
 } from '../view/log-layout.js';
 import { needsSeal } from '../view/seals.js';
-import { isUp, type LogRow, MemberState, NO_VIEW, type Seal, type View } from '../view/view.js';
+import type { Term } from '../view/terms.js';
+import {
+  isUp,
+  type LogRow,
+  MemberState,
+  NO_VIEW,
+  protocolOf,
+  type Seal,
+  type View,
+} from '../view/view.js';
 import { fetchAhead } from '../replication/entry-rows.js';
 
 /**
@@ -70,6 +83,9 @@ import { fetchAhead } from '../replication/entry-rows.js';
  * waiting.
  */
 const MOST_LATER = 1024;
+
+/** The first protocol version with the record `committed`. */
+const COMMITTED_PROTOCOL = 2;
 
 /** Most key ranges that one call of `sweep` scans for expired values. */
 const SWEEPS_AT_ONCE = 16;
@@ -95,6 +111,7 @@ const PLAN_WAIT_MS = 20_000;
  *   any → checking, checkingLearner a newer row voids a check made without the view leader
  *   primary → sealed                the last replicas stop; it stays so until the process exits
  *   any → idle → (none)             not in the row, so kept until `discard`; or split or merged
+ *   learner, idle ↔ (none)          the replicas may lack its writes: see `KeptCopies`
  */
 type Role =
   'idle' | 'sealed' | 'heir' | 'checking' | 'checkingLearner' | 'learner' | 'secondary' | 'primary';
@@ -166,6 +183,7 @@ export class Replicas {
   readonly seals: Seal[] = [];
   /** Newest epoch that this server had adopted before it started. */
   readonly recoveredEpoch: Epoch;
+  readonly kept: KeptCopies;
 
   constructor(
     private readonly host: LogHostWith<
@@ -178,6 +196,7 @@ export class Replicas {
       | 'pace'
       | 'causal'
       | 'throttle'
+      | 'wallClock'
     >,
     readonly incarnation: number,
     recovered: Recovered,
@@ -186,6 +205,7 @@ export class Replicas {
     private readonly serve: (primary: ServedPrimary) => Serving,
   ) {
     this.recoveredEpoch = recovered.view?.epoch ?? 0;
+    this.kept = new KeptCopies(host, (state) => this.onReleased(state));
     for (const state of recovered.logs.values()) {
       this.add(state);
       state.clock.hear(host.now);
@@ -210,6 +230,49 @@ export class Replicas {
     return this.learning.has(replica) ? replica.learner : undefined;
   }
 
+  /** Answers a primary that is about to catch this server up. `transfer`: see `LearnState`. */
+  onProbe(from: Ordinal, probe: LearnProbe, transfer: number): void {
+    const { host, kept } = this;
+    const { log, ballot, terms } = probe;
+    if (!this.running.logs.has(log)) this.onOtherLog(from, probe);
+    const learner = this.learnerFor(from, probe);
+    const replica = learner && this.byLog.get(log);
+    if (replica && kept.isMissedBy(terms, replica.state)) kept.keep(this.withdraw(replica));
+    else learner?.onProbe(from, probe, transfer, host);
+    const row = rowOf(this.running, log);
+    if (row === undefined || !kept.blocks(row)) return;
+    // Commits may wait for this learner until it has answered.
+    const nothing = { commitPoint: 0, commitBallot: 0, transfer: 0, last: 0 };
+    host.peers.send(from, { type: 'learnState', log, ballot, ...nothing });
+  }
+
+  onTermsRequest(from: Ordinal, { bucket, epoch }: TermsRequest): void {
+    const { view, self, peers, isKnown } = this.host;
+    const row = this.running.rows[bucket];
+    const state = row && this.byLog.get(row.log)?.state;
+    if (!state || view.epoch < epoch || !row.replicas.includes(self)) return;
+    if (isOutdated(state, row)) return;
+    const terms = state.termsUpTo(state.last);
+    peers.send(from, { type: 'termsAnswer', bucket, terms, isVerified: state.verified && isKnown });
+  }
+
+  /** The logs of `unverified` that this server cannot serve as long as it lacks their marks. */
+  get outdated(): LogId[] {
+    return this.logsIn((row) => {
+      const state = this.byLog.get(row.log)?.state;
+      return row.replicas.includes(this.host.self) && !state?.verified && isOutdated(state, row);
+    });
+  }
+
+  /** Returns the last applied entry of each copy that is a witness: see `LogMarks`. */
+  get marks(): Term[] {
+    if (!this.host.isKnown) return [];
+    return Array.from(this.byLog.values()).flatMap(({ role, state }) => {
+      if (role === 'idle' || state.commitPoint === 0) return [];
+      return isOutdated(state, rowOf(this.running, state.id)!) ? [] : state.terms.last;
+    });
+  }
+
   limitResults(): void {
     const tables = Array.from(this.all.values(), ({ state }) => state.dedup);
     RequestResults.limit(tables, DEDUP_LIMITS.serverResults);
@@ -227,7 +290,8 @@ export class Replicas {
   copies(): HeldCopy[] {
     const { self, store } = this.host;
     const copies: HeldCopy[] = [];
-    for (const [id, { state }] of this.byLog) {
+    for (const state of this.states) {
+      const { id } = state;
       const isReplica = rowOf(this.running, id)?.replicas.includes(self) ?? true;
       if (!isComplete(state) || (isReplica && state.verified)) continue;
       const { newestBallot: ballot, last, commitPoint, exact } = state;
@@ -238,10 +302,15 @@ export class Replicas {
       const { log, buckets } = row;
       if (isComplete(this.byLog.get(log)?.state)) continue;
       const records = buckets.reduce((sum, bucket) => sum + store.counts(bucket).records, 0);
-      if (records === 0 || this.isGivingUp(row)) continue;
+      if (records === 0 || this.isBlocked(row)) continue;
       copies.push({ log, ballot: 0, last: 0, commitPoint: 0, records, exact: false });
     }
     return copies;
+  }
+
+  /** The states of the replicas and of the kept copies. */
+  private get states(): ReplicaState[] {
+    return [...this.byLog.values().map(({ state }) => state), ...this.kept.all];
   }
 
   /**
@@ -261,7 +330,7 @@ export class Replicas {
   get isWaiting(): boolean {
     if (this.isLeaving || this.learning.size + this.checking.size + this.lagging.size > 0)
       return true;
-    return Array.from(this.primaries).some((primary) => primary.isWaiting);
+    return this.kept.isAsking || this.primaries.values().some((primary) => primary.isWaiting);
   }
 
   /**
@@ -270,6 +339,8 @@ export class Replicas {
    */
   tick(sendCommit: boolean, turn: boolean): void {
     this.applyCommitted();
+    if (sendCommit) this.logCommits();
+    this.kept.tick();
     if (this.planDueMs !== null && this.host.now >= this.planDueMs) {
       this.planDueMs = null;
       this.reviewFormer();
@@ -299,6 +370,20 @@ export class Replicas {
       else this.queued.delete(primary);
     }
     if (this.isLeaving) this.sealLogs();
+  }
+
+  /**
+   * Logs the commit points, which otherwise only the next entries do. After a power loss, a copy
+   * can then prove that its last writes were acknowledged, should the other replicas lack them.
+   */
+  private logCommits(): void {
+    const { view, outbox } = this.host;
+    if (view.members.size < 2 || protocolOf(view) < COMMITTED_PROTOCOL) return;
+    for (const { state } of this.byLog.values()) {
+      if (state.terms.last.lastWrite <= state.loggedCommit) continue;
+      state.loggedCommit = state.commitPoint;
+      outbox.persist({ type: 'committed', log: state.id, sequence: state.commitPoint });
+    }
   }
 
   /**
@@ -355,6 +440,7 @@ export class Replicas {
     const skipped = view.epoch > before.epoch + 1;
     this.awaitPlan(skipped);
     this.takeRoles(skipped, wasKnown);
+    this.kept.onView();
     for (const primary of this.primaries) primary.onView();
   }
 
@@ -397,7 +483,7 @@ export class Replicas {
     }
     this.carried = { records: 0, bytes: 0 };
     for (const [log, row] of this.running.logs) {
-      if (!this.byLog.get(log)?.primary || this.isGivingUp(row)) continue;
+      if (!this.byLog.get(log)?.primary || this.isBlocked(row)) continue;
       assert(
         row.replicas[0] === this.host.self,
         'a server leads only the logs that its view names',
@@ -469,7 +555,13 @@ export class Replicas {
    */
   private regroup(skipped: boolean): void {
     const { view, self, store, outbox, now } = this.host;
-    const { running } = this;
+    const { running, kept } = this;
+    for (const replica of this.byLog.values()) {
+      const { id, ended } = replica.state;
+      if (running.logs.has(id) || ended || !kept.isInDoubt(replica.state)) continue;
+      this.setAside(replica);
+      kept.ask(this.withdraw(replica));
+    }
     const former = Array.from(this.byLog.values()).filter(
       ({ state }) => !running.logs.has(state.id),
     );
@@ -530,6 +622,17 @@ export class Replicas {
     for (const bucket of buckets) store.clear(bucket);
     for (const bucket of buckets) this.onForgotten(bucket);
     this.givingUp.delete(id);
+    this.takeRolesFor(buckets);
+  }
+
+  /** Treats a copy that was kept like any other again. */
+  private onReleased(state: ReplicaState): void {
+    this.add(state);
+    this.regroup(true);
+    this.takeRolesFor(state.buckets);
+  }
+
+  private takeRolesFor(buckets: readonly BucketId[]): void {
     // Meanwhile the buckets may have been assigned to other logs.
     const rows = new Set(buckets.flatMap((bucket) => this.running.rows[bucket] ?? []));
     for (const row of rows) this.takeRole(row, true, null);
@@ -601,7 +704,7 @@ export class Replicas {
     const isSecondary = row.replicas.indexOf(from) > 0;
     if (row.replicas[0] === host.self) replica?.primary?.onTailRequest(from, message);
     else if (row.replicas[0] !== from && !isSecondary) return;
-    else if (isSecondary || replica === undefined || replica.state.isPartial)
+    else if (isSecondary || replica === undefined || !isWitness(replica, row))
       host.peers.send(from, {
         type: 'tail',
         log,
@@ -630,12 +733,19 @@ export class Replicas {
    * a log that is being split or merged, the new logs are listed.
    */
   get unverified(): LogId[] {
-    const { self, view } = this.host;
-    const logs = Array.from(this.running.logs.values()).flatMap((row) => {
+    return this.logsIn((row) => {
       // While a log's leftover records are being deleted, it has no `Replica` here. It then counts
       // as not yet checked against the other replicas.
-      const role = this.byLog.get(row.log)?.role ?? roleIn(row, self, false);
-      if (role !== 'checking' && role !== 'sealed') return [];
+      const role = this.byLog.get(row.log)?.role ?? roleIn(row, this.host.self, false);
+      return role === 'checking' || role === 'sealed';
+    });
+  }
+
+  /** Returns the logs of the view that stand for the running logs that are wanted. */
+  private logsIn(isWanted: (row: LogRow) => boolean): LogId[] {
+    const { view } = this.host;
+    const logs = Array.from(this.running.logs.values()).flatMap((row) => {
+      if (!isWanted(row)) return [];
       return row.ending === null ? row.log : groupOf(row, view.logs.values()).map(({ log }) => log);
     });
     return Array.from(new Set(logs));
@@ -762,10 +872,10 @@ export class Replicas {
    */
   takeDirty(): Map<LogId, ReplicaMeta | null> {
     const metas = new Map<LogId, ReplicaMeta | null>();
-    for (const [id, { state }] of this.byLog) {
+    for (const state of this.states) {
       if (!state.dirty) continue;
       state.dirty = false;
-      metas.set(id, state.empty ? null : state.meta());
+      metas.set(state.id, state.empty ? null : state.meta());
     }
     // Marks dropped logs as deleted, unless this server holds them again by now.
     for (const id of this.gaveUp) if (!metas.has(id)) metas.set(id, null);
@@ -796,7 +906,7 @@ export class Replicas {
       const replica = byLog.get(row.log);
       if (replica?.role === 'sealed') continue;
       const role = roleIn(row, this.host.self, replica?.state.verified === true);
-      if (this.isGivingUp(row)) assert(!replica, 'no replica uses records that are to be deleted');
+      if (this.isBlocked(row)) assert(!replica, 'no replica uses records that are to be deleted');
       else assert(role === (replica?.role ?? 'idle'), 'a replica has the role that its row gives');
       if (replica !== undefined) this.verifyRole(replica, row);
     }
@@ -836,13 +946,16 @@ export class Replicas {
   private takeRole(row: LogRow, skipped: boolean, wait: TakeoverWait | null): TakeoverWait | null {
     const { self } = this.host;
     if (this.byLog.get(row.log)?.role === 'sealed') return wait;
-    if (!this.isGivingUp(row)) this.discard(row);
-    // The log's old records are still to be deleted. `onGaveUp` calls this again afterwards.
-    if (this.isGivingUp(row)) return wait;
+    if (!this.isBlocked(row)) this.discard(row);
+    // `onGaveUp` or `onReleased` calls this again.
+    if (this.isBlocked(row)) return wait;
     const replica = this.byLog.get(row.log);
     const role = roleIn(row, self, true);
     if (role === 'idle') {
-      if (replica !== undefined) this.setAside(replica);
+      if (replica === undefined) return wait;
+      const wasInSync = !skipped && ['primary', 'secondary'].includes(replica.role);
+      this.setAside(replica);
+      if (wasInSync) this.kept.markCovered(replica.state);
       return wait;
     }
     const held = replica ?? this.add(this.emptyState(row));
@@ -858,6 +971,7 @@ export class Replicas {
       state.exact = true;
       state.received = { records: 0, bytes: 0 };
       completeSealed(state, row, this.host);
+      if (isOutdated(state, row)) this.compareAgain(held);
     }
     if (!state.verified) {
       this.become(held, roleIn(row, self, false));
@@ -919,8 +1033,9 @@ export class Replicas {
     return state;
   }
 
-  /** True while records of the log's buckets are still to be deleted. */
-  private isGivingUp(row: LogRow): boolean {
+  /** True while the log's buckets have records of a kept copy, or ones that are to be deleted. */
+  private isBlocked(row: LogRow): boolean {
+    if (this.kept.blocks(row)) return true;
     if (this.givingUp.size === 0) return false;
     const all = Array.from(this.givingUp.values());
     return all.some((buckets) => buckets.some((bucket) => hasBucket(row.buckets, bucket)));
@@ -995,6 +1110,11 @@ export class Replicas {
     if (buckets.length === 0 && !isStale && !lacksSpace) return;
     const isInSync = row.replicas.includes(self) && isComplete(replica?.state);
     assert(!isInSync, 'a complete copy that is in sync is never given up');
+    if (replica !== undefined && this.kept.isInDoubt(replica.state)) {
+      this.setAside(replica);
+      this.kept.ask(this.withdraw(replica));
+      return;
+    }
     if (replica !== undefined) {
       this.forget(replica);
       keepCommitted(replica.state, replica.state.knownCommitted, outbox);
@@ -1024,10 +1144,16 @@ export class Replicas {
   }
 
   private forget(replica: Replica): void {
+    this.gaveUp.add(this.withdraw(replica).id);
+  }
+
+  /** Ends the replica, and returns its state. The disk keeps that. */
+  private withdraw(replica: Replica): ReplicaState {
+    const { state } = replica;
     this.become(replica, 'idle');
-    replica.state.dropDerived();
-    this.byLog.delete(replica.state.id);
-    this.gaveUp.add(replica.state.id);
+    state.dropDerived();
+    this.byLog.delete(state.id);
+    return state;
   }
 }
 
@@ -1040,6 +1166,11 @@ function roleIn({ replicas, target }: LogRow, self: Ordinal, isVerified: boolean
 
 function isComplete(state: ReplicaState | undefined): boolean {
   return state !== undefined && !state.empty && !state.isPartial;
+}
+
+/** True if a restarted primary may continue from this copy. A learner is behind by nature. */
+function isWitness({ state, role }: Replica, row: LogRow): boolean {
+  return !state.isPartial && (role !== 'checking' || !isOutdated(state, row));
 }
 
 /** True when the primary has confirmed every entry of this replica as committed. */

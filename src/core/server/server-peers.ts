@@ -10,6 +10,7 @@ import { BeaconSender } from '../replication/beacon-sender.js';
 import type { Replicas } from './replicas.js';
 import type { HeartbeatSender } from './heartbeat-sender.js';
 import type { TickSchedule } from './tick-schedule.js';
+import type { WallClock } from './wall-clock.js';
 
 /**
  * A view is sent to the same server again after this multiple of `resendMs`, if the first message
@@ -34,7 +35,9 @@ export class ServerPeers implements Peers {
   private readonly behind = new Map<Ordinal, { epoch: Epoch; sinceMs: number }>();
 
   constructor(
-    private readonly host: LogHostWith<'lease' | 'throttle' | 'causal'>,
+    private readonly host: LogHostWith<'lease' | 'throttle' | 'causal' | 'parking'> & {
+      readonly wallClock: WallClock;
+    },
     public newestView: View,
     private readonly parts: {
       readonly replicas: Replicas;
@@ -82,13 +85,25 @@ export class ServerPeers implements Peers {
     this.onEpoch(from, beacon.epoch);
   }
 
-  onBeaconAnswer(from: Ordinal, { epoch, sentMs, isFull, isShort }: BeaconAnswer): void {
+  onBeaconAnswer(from: Ordinal, { epoch, sentMs, isFull, isShort, wallMs }: BeaconAnswer): void {
     const { lease, diskSpace, view, now } = this.host;
-    lease.answer(from, epoch, sentMs, view.epoch);
+    if (lease.answer(from, epoch, sentMs, view.epoch)) this.compareClock(from, wallMs, sentMs);
     lease.heard(from, now);
     for (const { serving } of this.parts.replicas.primaries) serving.admission.onBeaconAnswer();
     diskSpace.note(from, isFull, isShort);
     this.onEpoch(from, epoch);
+  }
+
+  private compareClock(other: Ordinal, wallMs: number, sentMs: number): void {
+    const { wallClock, parking, now } = this.host;
+    const { isWrong } = wallClock;
+    const waiting = this.parts.replicas.primaries
+      .values()
+      .filter((one) => !one.knowsTime)
+      .toArray();
+    wallClock.compare(other, wallMs, sentMs, now);
+    for (const { knowsTime, state } of waiting) if (knowsTime) parking.retry(state.id);
+    if (wallClock.isWrong !== isWrong) this.hastenReport();
   }
 
   /**

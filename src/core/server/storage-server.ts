@@ -45,6 +45,7 @@ import { ServerIntegrity } from '../integrity/server-integrity.js';
 import { ServerPeers } from './server-peers.js';
 import { ServerRequests } from './server-requests.js';
 import { TickSchedule } from './tick-schedule.js';
+import { WallClock } from './wall-clock.js';
 import { logOf, type LogTable } from '../view/log-layout.js';
 import { SleepDetector } from '../common/sleep-detector.js';
 import { TransferThrottle } from '../replication/transfer-throttle.js';
@@ -105,6 +106,7 @@ export class StorageServer implements Environment {
   readonly quotas = new Quotas(this);
   readonly replicas: Replicas;
   readonly lease: PrimaryLease;
+  readonly wallClock: WallClock;
   readonly leaseTimers: Shares;
   readonly pace: PaceMonitor;
   readonly causal: CausalServer;
@@ -145,11 +147,12 @@ export class StorageServer implements Environment {
     recovered: Recovered,
     now: number,
     /** Wall clock minus monotonic clock, ms. */
-    private wallOffsetMs: number,
+    wallOffsetMs: number,
   ) {
     this.self = identity.ordinal;
     this.incarnation = identity.incarnation;
     this.now = now;
+    this.wallClock = new WallClock(wallOffsetMs);
     this.leaseTimers = Shares.of('leases', settings.bounds);
     this.multiReads = new SnapshotReads(this);
     this.ticks = new TickSchedule(this);
@@ -197,7 +200,11 @@ export class StorageServer implements Environment {
   }
 
   get wallMs(): number {
-    return Math.round(this.now + this.wallOffsetMs);
+    return this.wallClock.at(this.now);
+  }
+
+  get ownWallMs(): number {
+    return this.wallClock.ownAt(this.now);
   }
 
   /**
@@ -207,7 +214,7 @@ export class StorageServer implements Environment {
   readWall(wallMs: number, now: number): void {
     const hasSlept = this.sleeps.read(now, wallMs, this.view.parameters.leaseMs * UNNOTICED);
     this.now = now;
-    this.wallOffsetMs = wallMs - now;
+    this.wallClock.read(wallMs, now);
     if (!hasSlept) return;
     this.ticks.onActivity();
     this.lease.slept();
@@ -472,6 +479,12 @@ export class StorageServer implements Environment {
       case 'tail':
         this.replicas.onTail(from, message);
         break;
+      case 'termsRequest':
+        this.replicas.onTermsRequest(from, message);
+        break;
+      case 'termsAnswer':
+        this.replicas.kept.onAnswer(message);
+        break;
       case 'beacon':
         this.peers.onBeacon(from, message);
         break;
@@ -485,10 +498,7 @@ export class StorageServer implements Environment {
         this.pace.onAnswer(from, message);
         break;
       case 'learnProbe':
-        if (!this.running.logs.has(message.log)) this.replicas.onOtherLog(from, message);
-        this.replicas
-          .learnerFor(from, message)
-          ?.onProbe(from, message, this.transferNumber(), this);
+        this.replicas.onProbe(from, message, this.transferNumber());
         break;
       case 'learnState':
         this.primaryOf(message.log)?.catchUp.onState(from, message);

@@ -20,6 +20,8 @@ export interface Observations {
   readonly replacedInMs: (server: Ordinal) => number;
   /** Time until the log takes writes with fewer copies; Infinity likewise. */
   readonly degradedInMs: (log: LogId) => number;
+  /** True if the log would take writes with fewer copies after a time: see `WriteFloors`. */
+  readonly mayDegrade: (row: LogRow) => boolean;
   /** Least time for which writes wait for a server that is down, if they need it. */
   readonly writesWaitMs: number;
   /** Returns the answer to `server remove --dry-run`. */

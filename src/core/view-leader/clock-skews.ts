@@ -1,8 +1,7 @@
 import type { Ordinal } from '../common/ids.js';
+import { TOLERATED_SKEW_MS } from '../common/limits.js';
 import { dropForgotten, type Member, type View } from '../view/view.js';
 
-/** Two servers then differ by less than the `TIME_ERROR` that causal namespaces tolerate. */
-const TOLERATED_MS = 2000;
 /** A heartbeat that was delayed looks like a clock that is behind, but not for this long. */
 const LASTING_MS = 3000;
 /** Delays vary, while the offset of a clock stays within this, ms. */
@@ -15,7 +14,7 @@ export class ClockSkews {
 
   /** `mayBeLate`: one of the two processes is short of CPU time, so the heartbeat may be old. */
   note(server: Ordinal, aheadMs: number, now: number, mayBeLate: boolean): void {
-    if (Math.abs(aheadMs) <= TOLERATED_MS) {
+    if (Math.abs(aheadMs) <= TOLERATED_SKEW_MS) {
       this.skews.delete(server);
       return;
     }

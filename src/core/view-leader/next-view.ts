@@ -10,6 +10,7 @@ import {
   candidates,
   ChangePhase,
   dropForgotten,
+  type EndingLog,
   learnersOf,
   type LogRow,
   type Member,
@@ -24,6 +25,7 @@ import {
 } from '../view/view.js';
 import type { RowChange } from '../view/replica-set-changes.js';
 import { mayResume, withoutSeal } from '../view/seals.js';
+import { type Term, termOf } from '../view/terms.js';
 import type { Membership } from '../view/slow-members.js';
 
 /** A log that is to be made. */
@@ -41,6 +43,8 @@ const FAULTS = 16;
 export class NextView {
   /** Last epoch in which each server completed or lost a copy, since this process runs. */
   readonly copiesChangedAt = new Map<Ordinal, Epoch>();
+  /** The newest mark of each log, also of those that are ending. The view may have older ones. */
+  readonly marks = new Map<LogId, Term>();
   private readonly changedMembers = new Map<Ordinal, Member>();
   /** Result of `members`; null after a change. */
   private listed: readonly Member[] | null = null;
@@ -85,6 +89,9 @@ export class NextView {
     });
     this.logs = new Map(base.logs);
     this.lastLog = Math.max(0, ...base.logs.keys());
+    for (const { log, mark } of base.logs.values().flatMap(withFormer)) {
+      if (mark !== undefined) this.marks.set(log, mark);
+    }
   }
 
   /** The newest view that is published, or about to be. */
@@ -318,6 +325,12 @@ export class NextView {
     this.enter(seal === null ? withoutSeal(row) : { ...row, seal }, reason);
   }
 
+  /** Puts the newest marks of a row into the next view, as any other change of the row does. */
+  storeMark(row: LogRow, reason: string): void {
+    const isOld = withFormer(row).some(({ log, mark }) => mark !== this.marks.get(log));
+    if (isOld) this.enter(this.logs.get(row.log)!, reason);
+  }
+
   /**
    * Gives the buckets of logs with the same replicas to new logs, which begin when these have
    * logged End.
@@ -342,7 +355,11 @@ export class NextView {
     const row = this.logs.get(log);
     if (row === undefined || row.ending === null) return;
     this.because('buckets have new logs');
-    for (const one of groupOf(row, this.logs.values())) this.enter({ ...one, ending: null }, '');
+    for (const one of groupOf(row, this.logs.values())) {
+      // Until an entry is reported, the mark only excludes a disk from before this log.
+      this.marks.set(one.log, termOf(one.log, 0, 1));
+      this.enter({ ...one, ending: null }, '');
+    }
   }
 
   /** Adds a log for buckets that have none. */
@@ -393,7 +410,9 @@ export class NextView {
       if (row === undefined) continue;
       const founded = this.founded.has(log) ? toEpoch : row.founded;
       this.logs.set(log, { ...row, epoch: toEpoch, founded });
+      if (this.founded.has(log)) for (const one of withFormer(row)) this.marks.delete(one.log);
     }
+    this.enterMarks();
     this.refill();
     const members = new Map([...this.base.members, ...this.changedMembers]);
     const delta: ViewDelta = {
@@ -430,6 +449,24 @@ export class NextView {
     return delta;
   }
 
+  /** Gives the changed rows their newest marks, and forgets those of logs that are gone. */
+  private enterMarks(): void {
+    const { logs, marks } = this;
+    if (this.changedLogs.size === 0) return;
+    const marked = <Log extends EndingLog>({ mark: _, ...one }: Log): Log =>
+      ({ ...one, ...(marks.has(one.log) && { mark: marks.get(one.log) }) }) as Log;
+    for (const row of this.changedLogs.values().flatMap((log) => [logs.get(log) ?? []].flat())) {
+      logs.set(row.log, { ...marked(row), ending: row.ending?.map(marked) ?? null });
+    }
+    const present = new Set(
+      logs
+        .values()
+        .flatMap(withFormer)
+        .map(({ log }) => log),
+    );
+    for (const log of marks.keys()) if (!present.has(log)) marks.delete(log);
+  }
+
   /** Clears `Member.emptied` in the view that lets the server take data again. */
   private refill(): void {
     for (const { emptied: _, ...member } of this.members().filter((one) => one.emptied)) {
@@ -450,6 +487,10 @@ export class NextView {
       this.keepers[bucket] = lists.get(former)!;
     }
   }
+}
+
+function withFormer(row: LogRow): EndingLog[] {
+  return [row, ...(row.ending ?? [])];
 }
 
 /** Asserts the invariants of a row that `view` has changed. `before`: undefined if it is new. */

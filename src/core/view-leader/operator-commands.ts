@@ -3,7 +3,12 @@ import type { NextView } from './next-view.js';
 import type { PlacementTable } from '../placement/placement.js';
 import { cannot, type OperatorRefusal, type Planning, unknownServer } from './operator-refusal.js';
 import { replicasWanted } from '../view/key-location.js';
-import { type Removal, type RemovalContext, ServerRemoval } from './server-removal.js';
+import {
+  type Removal,
+  type RemovalContext,
+  type Resumption,
+  ServerRemoval,
+} from './server-removal.js';
 import { serversForWrites, shardMembers } from './shard-commands.js';
 import {
   bucketsIn,
@@ -61,6 +66,11 @@ export class OperatorCommands {
   /** See `ServerRemoval`. */
   remove(id: string, acceptLoss: boolean, dryRun = false): Removal {
     return this.removal.remove(id, acceptLoss, dryRun);
+  }
+
+  /** See `ServerRemoval`. */
+  resume(ids: readonly string[], acceptLoss: boolean): Resumption {
+    return this.removal.resume(ids, acceptLoss);
   }
 
   /** Moves all data off a server, which serves until then; `undo`: it gets its share again. */

@@ -19,6 +19,7 @@ import {
   type View,
 } from '../view/view.js';
 import type { Account } from './account.js';
+import { isOutdatedOnly, keepersIn, keptWarning, outdatedWarning } from './outdated-warnings.js';
 import { standInAdvice } from './sealed-logs.js';
 import { shardMembers } from './shard-commands.js';
 
@@ -32,6 +33,8 @@ export function problemsOf(account: Account, lacks: string): string[] {
   const nowhere =
     view.members.size === 0 ? 'no server has registered, so there is no place for data' : lacks;
   return [
+    ...keepersIn(view).slice(0, NAMED).map(keptWarning),
+    outdatedWarning(account),
     ...missing.slice(0, NAMED).map((member) => missingServer(account, member)),
     unnamed > 0 ? `${unnamed} more servers send no heartbeats: see \`kvs-client members\`` : '',
     ...replacedWriters(account).slice(0, NAMED),
@@ -181,9 +184,11 @@ export function riskOf(account: Account): string {
   };
   const alone = mostOfOne(({ replicas }) => replicas.length === 1);
   if (alone > 0) return `the failure of one server can make ${alone} buckets unavailable`;
-  const tight = mostOfOne(({ replicas, floor }) => replicas.length === floor);
+  const isTight = ({ replicas, floor }: LogRow): boolean => replicas.length === floor;
+  const tight = mostOfOne(isTight);
   if (tight === 0) return '';
-  const wait = waitText(account.observed);
+  const isLasting = rows.some((row) => isTight(row) && !account.observed.mayDegrade(row));
+  const wait = isLasting ? 'until a copy is back' : waitText(account.observed);
   return `the failure of one server can stop the writes of ${tight} buckets ${wait}`;
 }
 
@@ -213,11 +218,12 @@ function deadBuckets(account: Account): string {
 }
 
 /** Names restarted servers that wait for absent ones to compare their logs with. */
-function comparisons({ view, observed, isUp }: Account): string[] {
+function comparisons(account: Account): string[] {
+  const { view, observed, isUp } = account;
   return Array.from(observed.reports).flatMap(([server, { unverified }]) => {
     const mates = unverified.flatMap((log) => {
       const row = rowOf(view, log);
-      if (row === undefined) return [];
+      if (row === undefined || isOutdatedOnly(account, row)) return [];
       // A server that is the only replica compares its log with the learners.
       return row.replicas.length > 1 ? row.replicas : learnersOf(row);
     });

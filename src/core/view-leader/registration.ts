@@ -23,6 +23,8 @@ export interface Registrant extends FailureDomains {
   readonly incarnation: number;
   /** Random, because two starts may have the same incarnation if the disk is an old copy. */
   readonly start: number;
+  /** True until this process has been registered. */
+  readonly isFirst?: boolean | undefined;
   /** '' for a server that never belonged to a cluster. */
   readonly clusterId: string;
   readonly epoch: Epoch;
@@ -106,13 +108,13 @@ export function refusalOf(
         'server, it needs a new data directory',
     );
   }
-  if (known !== undefined && known.incarnation > request.incarnation) {
+  // A new process compares its logs, so its disk may be any copy. One that ran before does not.
+  if (known !== undefined && known.incarnation > request.incarnation && !request.isFirst) {
     return cannot(
       STALE,
       `another copy of this data directory has run as server ${known.ordinal} (it counts ` +
         `${known.incarnation} starts, this copy ${request.incarnation}); keep both, because ` +
-        'either may have writes that no other server has, and run only the newer one; to use ' +
-        `this copy, restart this server until it counts ${known.incarnation} starts`,
+        'either may have writes that no other server has, and run only the newer one',
     );
   }
   return null;

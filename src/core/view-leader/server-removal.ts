@@ -42,6 +42,14 @@ export interface Removed {
 
 export type Removal = Removed | OperatorRefusal;
 
+/** What is lost when servers continue although copies are outdated. */
+export interface Resumed extends Omit<Removed, 'buckets' | 'mayHaveCausalWrites'> {
+  /** Buckets in which writes are given up that only these servers have kept. */
+  readonly discarded: number;
+}
+
+export type Resumption = Resumed | OperatorRefusal;
+
 /** What the view leader provides for removals. */
 export interface RemovalContext {
   plan(): void;
@@ -50,6 +58,8 @@ export interface RemovalContext {
   skipLostVersions(buckets: ReadonlySet<BucketId>): void;
   /** True when the server is up in the view, and sends heartbeats. */
   isLive(server: Ordinal): boolean;
+  /** See `LogMarks.reaches`. */
+  reachesMark(server: Ordinal, row: LogRow): boolean;
   /** True when the server sends heartbeats, and cannot be reached. */
   isUnreachable(server: Ordinal): boolean;
   /** True while `reports` may be from before a stall of the view leader. */
@@ -105,6 +115,25 @@ export function noteAbsorbed(draft: NextView, reports: ReadonlyMap<Ordinal, Hear
   draft.setParameters({ ...parameters, absorbedEpoch: epoch }, reason);
 }
 
+/**
+ * Records in the view that a server keeps writes that the replicas lack, so that `status` fails
+ * also while it is down. After a start it reports none until it has compared its copies again.
+ */
+export function noteKept(
+  draft: NextView,
+  { ordinal, epoch, keptBuckets, copies }: Heartbeat,
+): void {
+  const { keptBuckets: before = 0, ...member } = draft.member(ordinal)!;
+  if (epoch < (member.resumedIn ?? 0)) return;
+  if (keptBuckets > before) {
+    const what = `server ${ordinal} keeps acknowledged writes that the replicas lack`;
+    draft.setMember({ ...member, keptBuckets }, what);
+    draft.markFault();
+  } else if (before > 0 && keptBuckets + copies.length === 0) {
+    draft.setMember(member, `server ${ordinal} keeps no further writes`);
+  }
+}
+
 /** Removes the oldest retired server while more have retired than a cluster could take back. */
 export function limitRetired(draft: NextView): void {
   if (draft.view.members.size <= LIMITS.servers) return;
@@ -156,7 +185,7 @@ export function mayHaveCausalWrites(view: View, member: Member): boolean {
   return hasCausal(view) && member.emptied === undefined && !hasLeft(member);
 }
 
-/** Gives up a server that is gone. */
+/** Gives up a server that is gone, or the writes that outdated copies lack. */
 export class ServerRemoval {
   constructor(
     private readonly draft: NextView,
@@ -187,6 +216,13 @@ export class ServerRemoval {
         'no server is up that could take the place of the removed server; start one first',
       );
     }
+    if (member.keptBuckets && !acceptLoss) {
+      return cannot(
+        'DATA_LOSS',
+        `server ${ordinal} keeps acknowledged writes of ${member.keptBuckets} buckets that the ` +
+          'other replicas lack; nothing was changed; to give them up, use --accept-data-loss',
+      );
+    }
     const held = draft.rows().filter(({ replicas }) => replicas.includes(ordinal));
     const stranded = bucketsIn(held.filter((row) => this.isStranded(ordinal, row.replicas)));
     if (stranded > 0 && !acceptLoss) {
@@ -200,7 +236,7 @@ export class ServerRemoval {
     const only = held.filter((row) => this.isOnlyReliable(ordinal, row));
     const mayHaveWrites = mayHaveCausalWrites(draft.view, member);
     const mustBeDead = only.length > 0 || (mayHaveWrites && !acceptLoss);
-    const objection = mustBeDead ? this.objection(member, live, only, dryRun) : null;
+    const objection = mustBeDead ? this.objection([ordinal], live, only, dryRun) : null;
     if (objection !== null) return objection;
     const orphans = this.orphans(only, live);
     const removed: Removed = {
@@ -223,32 +259,86 @@ export class ServerRemoval {
     return removed;
   }
 
+  /**
+   * Lets these servers continue (D6). Logs in which they wait for a replica that is not outdated
+   * continue from the newest complete copy on a live server. The writes that they keep because the
+   * replicas lack them are given up. Without `acceptLoss`, the refusal describes the loss.
+   */
+  resume(ids: readonly string[], acceptLoss: boolean): Resumption {
+    const { draft, leader } = this;
+    const unknown = ids.find((id) => draft.memberById(id) === undefined);
+    if (unknown !== undefined) return unknownServer(unknown);
+    const named = draft.members().filter(({ id, givenUp }) => ids.includes(id) && givenUp === 0);
+    const live = draft.members().filter(({ ordinal }) => leader.isLive(ordinal));
+    const isOutdated = (one: Ordinal, { log }: LogRow): boolean =>
+      leader.isLive(one) && leader.reports.get(one)?.outdated.includes(log) === true;
+    const stuck = draft.rows().filter((row) => {
+      if (!named.some(({ ordinal }) => isOutdated(ordinal, row))) return false;
+      return row.replicas.every((one) => isOutdated(one, row) || !leader.isLive(one));
+    });
+    const keepers = named.filter(({ keptBuckets }) => keptBuckets);
+    if (stuck.length + keepers.length === 0) {
+      const what = 'no log waits for an accepted loss on these servers, and they keep no writes';
+      return cannot('NOTHING_TO_RESUME', `${what}; nothing was changed`);
+    }
+    const away = stuck.flatMap(({ replicas }) => replicas.filter((one) => !leader.isLive(one)));
+    const objection = stuck.length > 0 ? this.objection(away, live, stuck, false) : null;
+    if (objection !== null) return objection;
+    const orphans = this.orphans(stuck, live);
+    const { buckets: _, ...losses } = this.outcome(0, orphans);
+    const discarded = keepers.reduce((sum, { keptBuckets }) => sum + keptBuckets!, 0);
+    if (!acceptLoss) {
+      const kept = `the kept writes of ${discarded} buckets would be deleted`;
+      const all = [lossesOf(losses, draft), discarded > 0 ? kept : ''].filter(Boolean).join('; ');
+      const what = 'this gives up acknowledged writes; nothing was changed';
+      return cannot('DATA_LOSS', `${what}; to accept that, use --accept-data-loss: ${all}`);
+    }
+    leader.skipLostVersions(new Set(stuck.flatMap(({ buckets }) => buckets)));
+    for (const member of keepers) this.discardKept(member);
+    this.continueFrom(orphans);
+    return { ...losses, discarded };
+  }
+
+  private discardKept({ keptBuckets: _, ...member }: Member): void {
+    const { draft } = this;
+    const reason = `the writes that server ${member.ordinal} has kept are given up`;
+    draft.setMember({ ...member, resumedIn: draft.nextEpoch }, reason);
+    // Its later writes get later ballots, so it keeps them if they are lost, too.
+    for (const row of draft.rows()) {
+      const isHeld = [...row.replicas, ...row.target].includes(member.ordinal);
+      if (isHeld) draft.setRow(row, { ...row, sets: true }, '');
+    }
+  }
+
   /** True when the only other replica is down. Its disk may come back older. */
   private isStranded(server: Ordinal, replicas: readonly Ordinal[]): boolean {
     const [other, ...more] = replicas.filter((replica) => replica !== server);
     return other !== undefined && more.length === 0 && !this.leader.isLive(other);
   }
 
-  /** True when no other replica is left, or only one whose disk may be an old copy. */
+  /** True when all other replicas are outdated, or only one is left, whose disk may be old. */
   private isOnlyReliable(server: Ordinal, row: LogRow): boolean {
-    const [other, ...more] = row.replicas.filter((replica) => replica !== server);
-    if (other === undefined) return true;
-    const { reports, isLive } = this.leader;
+    const { reports, isLive, reachesMark } = this.leader;
+    const others = row.replicas.filter((replica) => replica !== server);
+    const [other, ...more] = others;
+    if (other === undefined || others.every((one) => isLive(one) && !reachesMark(one, row)))
+      return true;
     if (more.length > 0 || !isLive(other)) return false;
     return reports.get(other)?.hasCompared(row.log, row.epoch) !== true;
   }
 
-  /** Reason why it is not clear now what would be lost; null if it is. */
+  /** Reason why it is not clear now what would be lost without `away`; null if it is. */
   private objection(
-    { ordinal }: Member,
+    away: readonly Ordinal[],
     live: readonly Member[],
     only: readonly LogRow[],
     dryRun: boolean,
   ): OperatorRefusal | null {
     const { reports } = this.leader;
     // It serves the clients that reach it until it receives the view without it (V2).
-    if (!dryRun && this.leader.isUnreachable(ordinal)) {
-      const what = `server ${ordinal} cannot be reached, but it runs: it sends heartbeats`;
+    const running = away.find((one) => this.leader.isUnreachable(one));
+    if (!dryRun && running !== undefined) {
+      const what = `server ${running} cannot be reached, but it runs: it sends heartbeats`;
       return cannot('SERVER_IS_UP', `${what}; nothing was changed; stop it first`);
     }
     // Meanwhile the server may have returned and taken writes, without the view leader (V3).
@@ -265,7 +355,8 @@ export class ServerRemoval {
         return cannot('NOT_YET_KNOWN', `${what}; nothing was changed; try again in a few seconds`);
       }
       // It needs no lease of others, so two servers would serve the same bucket (V2).
-      if (!dryRun && report.heard.includes(ordinal)) {
+      const ordinal = away.find((one) => report.heard.includes(one));
+      if (!dryRun && ordinal !== undefined) {
         const witness = `server ${other.ordinal} still receives its messages`;
         const what = `server ${ordinal} does not reach the view leader, but ${witness}`;
         const hint = 'make sure that its process has exited, and try again in a few seconds';
@@ -326,11 +417,15 @@ export class ServerRemoval {
     const lost = new Set(orphans.flatMap(({ row }) => row.buckets));
     if (lost.size > 0) leader.skipLostVersions(lost);
     leader.plan();
+    this.continueFrom(orphans);
+  }
+
+  private continueFrom(orphans: readonly Orphan[]): void {
     for (const { row, survivors, isEnding } of orphans) {
-      if (!isEnding) draft.begin(row.log);
+      if (!isEnding) this.draft.begin(row.log);
       this.beginAfterLoss(row.log, survivors);
     }
-    leader.settleRows();
+    this.leader.settleRows();
   }
 
   private beginAfterLoss(log: LogId, survivors: Survivors | null): void {
@@ -356,7 +451,7 @@ export class ServerRemoval {
 }
 
 /** Describes the losses, for people. */
-function lossesOf({ lost, older }: Removed, draft: NextView): string {
+function lossesOf({ lost, older }: Pick<Removed, 'lost' | 'older'>, draft: NextView): string {
   const parts = older.map(({ server, buckets, records }) => {
     const copy = `the copy on server ${draft.memberById(server)?.ordinal}, which may be older`;
     return `${buckets} buckets would resume from ${copy} (at least ${records} records)`;

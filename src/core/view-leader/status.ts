@@ -402,7 +402,8 @@ function isDropping(view: View, inputs: StatusInputs): boolean {
   if (defersDrops) return true;
   const members = Array.from(view.members.values());
   if (members.some((member) => isDraining(member) && isLive(member.ordinal))) return true;
-  const isFit = (server: Ordinal): boolean => isLive(server) && !isSlow(view, server);
+  const isFit = (server: Ordinal): boolean =>
+    isLive(server) && !isSlow(view, server) && !reports.get(server)?.isClockWrong;
   if (Array.from(view.logs.values()).some((row) => tidied(row, isFit) !== null)) return true;
   // A copy stays beyond the epoch that took it out, until its successors are in sync (M2).
   for (const [server, { copies, unreleased, keptForDamage }] of reports) {

@@ -16,6 +16,7 @@ import {
   type ViewUpdate,
 } from '../protocol/messages.js';
 import { ClockSkews } from './clock-skews.js';
+import { LogMarks } from './log-marks.js';
 import { namespaceSizes, ReportedSizes } from '../protocol/namespace-sizes.js';
 import { NamespaceCommands } from './namespace-commands.js';
 import { OperatorCommands } from './operator-commands.js';
@@ -58,7 +59,7 @@ import {
   upgradeOf,
   type UpgradeStatus,
 } from './upgrade.js';
-import { endDrains, limitRetired, noteAbsorbed } from './server-removal.js';
+import { endDrains, limitRetired, noteAbsorbed, noteKept } from './server-removal.js';
 import { UserCommands } from './user-commands.js';
 import { type FloorSettings, WriteFloors } from './write-floors.js';
 import {
@@ -135,8 +136,8 @@ export class ViewLeader {
   private readonly change: RebalanceProgress;
   private readonly planner: Planner;
   /**
-   * Servers that should not be primaries for now, because they cannot reach some other primary.
-   * Transactions need all primaries to reach each other.
+   * Servers that should not be primaries for now, because their clock is wrong, or because they
+   * cannot reach some other primary. Transactions need all primaries to reach each other.
    */
   private followers = new Set<Ordinal>();
   /**
@@ -148,6 +149,7 @@ export class ViewLeader {
   private readonly floors: WriteFloors;
   private readonly slow: SlowServers;
   private readonly seals: SealedLogs;
+  private readonly marks: LogMarks;
   /**
    * True while a cleanly stopping replica is kept in a replica set, so that it can still receive
    * the log's last entries.
@@ -179,6 +181,7 @@ export class ViewLeader {
     this.change = new RebalanceProgress(this.draft);
     this.reachability = new Reachability(this.draft, settings, this.detector.strain);
     this.deaths = new Deaths(this.draft, this.reports);
+    this.marks = new LogMarks(this.draft, this.reports);
     this.floors = new WriteFloors(this.draft, this.reachability, settings);
     this.slow = new SlowServers(this.draft, {
       isLive: this.isLive,
@@ -214,6 +217,7 @@ export class ViewLeader {
       tableObjection: (table) => planner.tableObjection(table),
       settleRows: () => this.settleRows(),
       isLive: this.isLive,
+      reachesMark: (server, row) => this.marks.reaches(server, row),
       skipLostVersions: (buckets) => this.clusterSettings.skipLostVersions(buckets),
       isUnreachable: (server) => this.reachability.lost.has(server),
       hasJustResumed: () => this.detector.hasJustResumed,
@@ -272,7 +276,16 @@ export class ViewLeader {
     let slowness = known?.slowness;
     if (slowness && isNew) slowness = afterRestart(slowness, now + this.wallOffsetMs);
     const kept = { drained, shard, pinned, givenUp, ...(slowness && { slowness }) };
-    const member = { ...self, ...kept, ...(emptied && { emptied }), state, certificate: bound };
+    const { keptBuckets, resumedIn } = known ?? {};
+    const losses = { ...(keptBuckets && { keptBuckets }), ...(resumedIn && { resumedIn }) };
+    const member = {
+      ...self,
+      ...kept,
+      ...losses,
+      ...(emptied && { emptied }),
+      state,
+      certificate: bound,
+    };
     const hasCrashed =
       this.starts.has(ordinal) && known?.incarnation !== incarnation && !this.leaving.has(ordinal);
     this.leaving.delete(ordinal);
@@ -295,6 +308,9 @@ export class ViewLeader {
       this.starts.set(ordinal, request.start);
       this.reports.delete(ordinal);
       this.draft.voidProposals((learner) => learner === ordinal);
+      if (known !== undefined && (request.isFirst || known.incarnation !== incarnation)) {
+        this.marks.onStarted(ordinal, known.incarnation >= incarnation);
+      }
     }
     this.seals.onRegistered(ordinal);
     if (known === undefined) this.welcome(member, now);
@@ -473,6 +489,7 @@ export class ViewLeader {
     dropForgotten(view, this.reports, this.starts, this.hungUp, this.leaving, this.remaining);
     const { detector, deaths, skews, reachability, slow } = this;
     for (const part of [detector, deaths, skews, reachability, slow]) part.forgetServers(view);
+    this.marks.forgetServers();
     this.planner.disks.forgetServers(view);
     this.sizes.forgetDeleted(view);
   }
@@ -505,6 +522,7 @@ export class ViewLeader {
       isHeard: (ordinal) => this.starts.has(ordinal) || this.reports.has(ordinal),
       replacedInMs: (ordinal) => this.replacedInMs(ordinal, now),
       degradedInMs: (log) => this.floors.degradedInMs(log, now),
+      mayDegrade: (row) => this.floors.mayFall(row),
       writesWaitMs: this.floors.waitMs,
       isShortOfCpu: (ordinal) => this.detector.strain.isShortOfCpu(ordinal, now),
       tryRemoval: (id) => this.operator.remove(id, false, true),
@@ -557,17 +575,19 @@ export class ViewLeader {
     // restart. This heartbeat may report that the check is done, so try the removal again.
     const isNews = before?.epoch !== beat.epoch;
     if (this.isSettling) this.takeOutDown();
-    else if (isNews || before.unverified.length !== beat.unverified.length) this.takeOutDown(from);
+    else if (isNews || checksOf(before) !== checksOf(beat)) this.takeOutDown(from);
     if (this.seals.onHeartbeat(from, beat)) this.settleRows();
     for (const log of beat.unverified) this.recoverWithLearner(log, from, now);
     if (this.remaining.delete(from) && this.brake === '') this.settleLinks(now, from);
     for (const log of beat.begun) this.draft.begin(log);
+    this.marks.onHeartbeat(from, beat);
     if (beat.leaving) this.leaving.add(from);
     // A heartbeat marks a down server as up only if the server can also be reached.
     else if (member.state === MemberState.Up || !this.reachability.lost.has(from)) {
       this.detector.heard(from, now);
       if (member.state !== MemberState.Up) this.welcomeBack(member, now);
     }
+    noteKept(this.draft, beat);
     // Every update is sent at once, so a server that reports the same old epoch twice missed one.
     const isBehind = beat.epoch < this.draft.view.epoch && beat.epoch === before?.epoch;
     if (isBehind) outbox.send(from, this.updateFor(beat.epoch));
@@ -599,7 +619,7 @@ export class ViewLeader {
       row === undefined ||
       row.epoch !== bucketEpoch ||
       this.draft.changesSet(row.log) ||
-      row.replicas[0] !== from ||
+      (row.replicas[0] !== from && !(request.evict === from && row.replicas.includes(from))) ||
       request.recordsSent !== request.recordsTaken ||
       (admit !== NOBODY && !(isLearner(row) && isHere(admit)));
     // No answer is needed: the sender will receive the view that made the request stale.
@@ -628,7 +648,9 @@ export class ViewLeader {
 
   private evict(row: LogRow, { evict, admit }: Reconfigure): void {
     const change = withoutEvicted(row, evict, admit);
-    if (change === null || !change.replicas.some(this.draft.isUp)) return;
+    const mayServe = (one: Ordinal): boolean =>
+      this.draft.isUp(one) && this.marks.reaches(one, row);
+    if (change === null || !change.replicas.some(mayServe)) return;
     const reason = `server ${evict} lacks entries of the log, and is copied again`;
     this.draft.setRow(row, change, reason);
     this.draft.markFault();
@@ -639,11 +661,13 @@ export class ViewLeader {
    * Lets a log shrink to one replica only if that server surely has every committed entry. If the
    * server has restarted, it must have compared its log with the other replicas, as its disk may be
    * an old copy. It must also have confirmed the view that marks the others as down, which proves
-   * that it did not crash with them.
+   * that it did not crash with them. A set of any size keeps a replica that is not outdated.
    */
   private shrunk(row: LogRow, change: RowChange | null): RowChange | null {
     const { draft, reports } = this;
     const { log } = row;
+    const isSound = change?.replicas.some((one) => this.marks.reaches(one, row));
+    if (!isSound && change?.replicas.length !== row.replicas.length) return null;
     const epoch = Math.max(draft.epochOf(log), draft.epochWithout(row.replicas));
     return withVerified(row, change, (ordinal) => {
       return draft.isUp(ordinal) && reports.get(ordinal)?.hasCompared(log, epoch) === true;
@@ -659,6 +683,7 @@ export class ViewLeader {
     const { draft, reports } = this;
     const row = draft.row(log);
     if (row === undefined || row.replicas.length < 2 || !this.isLive(server)) return;
+    if (!this.marks.reaches(server, row)) return;
     const isAway = (one: Ordinal): boolean =>
       !draft.isUp(one) && this.absentMs(one, now) >= ABSENT_MS;
     if (row.replicas.filter((one) => !isAway(one)).join() !== String(server)) return;
@@ -699,6 +724,8 @@ export class ViewLeader {
         backlogMs: this.backlogMs(),
       },
     );
+    // The view leader may be the next to lose power.
+    if (brake !== '' && this.brake === '') this.marks.store();
     this.brake = brake;
     for (const ordinal of down) {
       const isClean = this.leaving.delete(ordinal);
@@ -708,12 +735,13 @@ export class ViewLeader {
       if (!isClean) draft.markFault();
       this.detector.markDown(ordinal, now);
       this.slow.onDown(ordinal);
+      this.marks.store(ordinal);
       this.setState(ordinal, MemberState.Down, `server ${ordinal} ${what}`);
     }
     if (down.length > 0) this.settleRows();
     if (brake !== '') return;
     this.settleLinks(now);
-    this.separatePrimaries(now);
+    this.handOverPrimaries(now);
     const overdue = this.floors.overdue(now, (server) => this.detector.downForMs(server, now));
     this.replace(new Set([...replaced, ...overdue]), now);
   }
@@ -813,20 +841,25 @@ export class ViewLeader {
 
   /**
    * If the link between two primaries stays down, moves the logs of one of them to other primaries,
-   * so that transactions can continue.
+   * so that transactions can continue. Does the same for a server whose clock is wrong (TTL).
    */
-  private separatePrimaries(now: number): void {
+  private handOverPrimaries(now: number): void {
     const { draft } = this;
     const broken = this.reachability.brokenLinks(now, this.settings.downAfterMs);
     // Makes `settle` run `tidy`, which restores the planned primaries once the link is back.
     if (this.followers.size > 0) this.settledAt = -1;
     this.followers = broken.followers(broken.any ? draft.rows() : []);
+    const mistimed = this.reports.keys().filter((one) => this.reports.get(one)!.isClockWrong);
+    for (const server of mistimed) this.followers.add(server);
     if (this.followers.size === 0) return;
     for (const row of draft.rows()) {
       const [primary = NOBODY] = row.replicas;
       const change = this.followers.has(primary) ? broken.handedOver(row, this.mayLead) : null;
       if (change === null) continue;
-      draft.setRow(row, change, `server ${primary} and another primary cannot reach each other`);
+      const why = this.reports.get(primary)?.isClockWrong
+        ? 'hands over its primaries, because its clock is wrong'
+        : 'and another primary cannot reach each other';
+      draft.setRow(row, change, `server ${primary} ${why}`);
       draft.markFault();
     }
   }
@@ -942,4 +975,9 @@ export class ViewLeader {
     const member = this.draft.member(ordinal);
     if (member !== undefined) this.draft.setMember({ ...member, state }, reason);
   }
+}
+
+/** Changes when a server has compared a log, or has found that it lacks a mark. */
+function checksOf({ unverified, outdated }: Heartbeat): string {
+  return `${unverified.length} ${outdated.length}`;
 }

@@ -2,14 +2,18 @@ import type { BrokenLinks } from './broken-links.js';
 import type { NextView } from './next-view.js';
 import type { LogId, Ordinal } from '../common/ids.js';
 import type { Reachability } from './reachability.js';
-import { isExpected, learnersOf, type LogRow, stageOf } from '../view/view.js';
+import { replicasWanted } from '../view/key-location.js';
+import { hasLeft, isExpected, learnersOf, type LogRow, stageOf } from '../view/view.js';
 
 /** Time for which writes wait for a server that is down, unless an option shortens it. */
 const WRITES_WAIT_MS = 30_000;
 
 export interface FloorSettings {
   readonly replaceAfterMs: number;
-  /** Time after which a floor falls. Default: 30 s, or `replaceAfterMs` if that is less. */
+  /**
+   * Time after which a floor falls. By default only that of a set of two does, after 30 s, or after
+   * `replaceAfterMs` if that is less.
+   */
   readonly degradeAfterMs?: number | undefined;
 }
 
@@ -21,6 +25,9 @@ export interface FloorSettings {
  * over. If neither holds, no other server can take the place of the one that is missing, and the
  * floor falls to the replicas that are left. It rises again with the next learner that is admitted.
  * The waiting for a server stops at once when the operator removes it, or lowers `min-in-sync`.
+ *
+ * A set of two exists to survive one failure. A larger one keeps its floor, unless the operator has
+ * set `--degrade-after`, because no second disk would have what it acknowledges alone.
  */
 export class WriteFloors {
   /** Logs that take no writes and cannot expect a copy, and since when, monotonic ms. */
@@ -31,6 +38,7 @@ export class WriteFloors {
   private waitingMs = new Map<LogId, number>();
   private revision = -1;
   private readonly degradeAfterMs: number;
+  private readonly degradesAll: boolean;
   /** Time for which writes wait for a server that is down before anything else is done. */
   readonly waitMs: number;
 
@@ -40,6 +48,7 @@ export class WriteFloors {
     { replaceAfterMs, degradeAfterMs }: FloorSettings,
   ) {
     this.degradeAfterMs = degradeAfterMs ?? Math.min(WRITES_WAIT_MS, replaceAfterMs);
+    this.degradesAll = degradeAfterMs !== undefined;
     this.waitMs = Math.min(WRITES_WAIT_MS, this.degradeAfterMs);
   }
 
@@ -90,7 +99,7 @@ export class WriteFloors {
       draft.isUp(server) && this.reachability.isAlive(server, now);
     for (const log of this.short) {
       const row = draft.row(log);
-      if (row === undefined || !isStuck(row, isServing, broken)) {
+      if (row === undefined || !this.mayFall(row) || !isStuck(row, isServing, broken)) {
         this.shortMs.delete(log);
         continue;
       }
@@ -104,6 +113,20 @@ export class WriteFloors {
       draft.setRow(row, { ...row, floor, sets: false }, what);
       draft.markFault();
     }
+  }
+
+  /** True if the floor of the log falls without a further command when no copy can be expected. */
+  mayFall({ buckets, replicas, target, floor }: LogRow): boolean {
+    const { draft } = this;
+    if (this.degradesAll || floor > draft.parameters.minInSync) return true;
+    // A server that was replaced is in no target, but no operator has given it up.
+    const { shard } = draft.member(replicas[0]!)!;
+    const servers = draft.members().filter((one) => {
+      return !hasLeft(one) && !one.drained && (shard === 0 || one.shard === shard);
+    });
+    const wanted = replicasWanted(draft)(buckets[0]!, servers.length);
+    const staying = target.filter((one) => !hasLeft(draft.member(one)));
+    return Math.max(wanted, staying.length) <= 2;
   }
 
   private look(): void {

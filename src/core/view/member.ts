@@ -36,6 +36,10 @@ export interface Member extends FailureDomains {
   readonly build?: Build | undefined;
   /** How the server was started last. Tenants do not see it. */
   readonly launch?: Launch | undefined;
+  /** Number of buckets in which it keeps acknowledged writes that the in-sync replicas lack. */
+  readonly keptBuckets?: number | undefined;
+  /** Epoch in which an operator last gave up such writes. */
+  readonly resumedIn?: Epoch | undefined;
 }
 
 /** The last time that a server was found slow (H2): see `view/slow-members.ts`. */

@@ -3,6 +3,7 @@ import type { Ballot, BucketId, Epoch, LogId, Ordinal, Sequence, Version } from 
 import type { Users } from './access.js';
 import { hasLeft, type Member, MemberState } from './member.js';
 import type { Namespace } from './namespace.js';
+import type { Term } from './terms.js';
 
 export * from './member.js';
 
@@ -52,6 +53,11 @@ export interface LogRow {
    * complete. Present only from a clean stop of the log's last replicas until it serves again.
    */
   readonly seal?: Seal | undefined;
+  /**
+   * Ends with an entry that was committed. A copy that lacks it is outdated, and does not serve:
+   * see `view-leader/log-marks.ts`.
+   */
+  readonly mark?: Term | undefined;
 }
 
 /** The last entry of a log, as its primary reported it at a clean stop: see `view/seals.ts`. */
@@ -85,7 +91,7 @@ export interface EmptyEntry {
 }
 
 /** A log that was split or merged, with the servers that were last meant to hold it. */
-export type EndingLog = Pick<LogRow, 'log' | 'buckets' | 'target'>;
+export type EndingLog = Pick<LogRow, 'log' | 'buckets' | 'target' | 'mark'>;
 
 /** Phase of a rebalance. The numbers are those of `ViewChangePhase` on the wire. */
 export const ChangePhase = { None: 0, Prime: 1, Move: 2, Done: 3 } as const;

@@ -34,6 +34,7 @@ const TYPES = [
   'copied',
   'received',
   'unread',
+  'committed',
 ] as const satisfies readonly (LogRecord['type'] | undefined)[];
 
 /** Fields of a record for the log's index; cheap to read. Fields that do not apply are 0. */
@@ -42,7 +43,8 @@ export interface RecordHead {
   /** The log, or the bucket of a causal change. */
   readonly of: PlaceId;
   /**
-   * Sequence of the first entry, a cut, or an installed bucket's meta; epoch of a view or delta.
+   * Sequence of the first entry, a cut, a commit point, or an installed bucket's meta; epoch of a
+   * view or delta.
    */
   readonly sequence: Sequence;
   /** Sequence of the last entry; for other records equal to `sequence`. */
@@ -97,6 +99,7 @@ export function writeRecord(out: ByteWriter, record: LogRecord): void {
       writeUnread(out, record);
       break;
     case 'cut':
+    case 'committed':
     case 'copied':
       break;
   }
@@ -134,7 +137,8 @@ export function headOf(record: LogRecord): RecordHead {
       return { type: 'entries', of: log, sequence: run.first, last: run.last, former: NONE };
     }
     case 'cut':
-      return headWith('cut', record.log, record.sequence);
+    case 'committed':
+      return headWith(record.type, record.log, record.sequence);
     case 'installed':
       return headWith('installed', record.log, record.meta.sequence);
     case 'dropped':
@@ -196,6 +200,7 @@ export function readRecord(payload: Buffer): LogRecord {
         return { type, log, run: EntryRun.of(entries), commitPoint };
       }
       case 'cut':
+      case 'committed':
         return { type, log, sequence };
       case 'copied':
         return { type, log };

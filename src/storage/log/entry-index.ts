@@ -46,7 +46,7 @@ export class EntryIndex {
 
   /** Indexes the record at `position`. Records must come in log order. */
   note(head: RecordHead, position: number): void {
-    if (head.type === 'unread') return;
+    if (head.type === 'unread' || head.type === 'committed') return;
     if (head.type === 'view' || head.type === 'viewDelta') {
       if (head.sequence > (this.views.at(-1)?.epoch ?? -1)) {
         const epoch: number = head.sequence;

@@ -36,6 +36,7 @@ const OWN: Readonly<Record<keyof typeof REQUESTS, Rule>> = {
   '/kvs.v1.LeaderService/ListEpochs': Rule.User,
   '/kvs.v1.LeaderService/ListLeaders': Rule.User,
   '/kvs.v1.LeaderService/RemoveServer': Rule.Admin,
+  '/kvs.v1.LeaderService/ResumeServers': Rule.Admin,
   '/kvs.v1.LeaderService/ChangeView': Rule.Admin,
   '/kvs.v1.LeaderService/DrainServer': Rule.Admin,
   '/kvs.v1.LeaderService/CreateNamespace': Rule.Admin,

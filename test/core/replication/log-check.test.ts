@@ -323,8 +323,11 @@ describe.each([
     return cluster;
   }
 
-  /** Ends the partition, and copies a replica again if a primary requests that. */
-  function heal(cluster: Cluster): void {
+  /**
+   * Ends the partition, and copies a replica again if a primary requests that. Server 2 keeps its
+   * `stray` writes until an operator gives them up.
+   */
+  function heal(cluster: Cluster, stray = 0): void {
     cluster.lost = () => false;
     cluster.adopt(newest);
     cluster.pass(2000);
@@ -333,7 +336,12 @@ describe.each([
       expect(request.evict).toBe(2);
       cluster.adopt(viewOf(4, rowOf(4, [3], present), members));
       cluster.pass(3000);
-      cluster.adopt(viewOf(5, rowOf(5, present), members));
+      expect(cluster.node(2).machine.replicas.kept.evidence).toBe(Math.min(1, stray));
+      const plain = viewOf(5, rowOf(5, [3], present), members);
+      const resumed = { ...plain.members.get(2)!, resumedIn: 5 };
+      cluster.adopt({ ...plain, members: new Map(plain.members).set(2, resumed) });
+      cluster.pass(3000);
+      cluster.adopt(viewOf(6, rowOf(6, present), members));
       cluster.pass(1000);
     }
     expect(cluster.run(2, cluster.set('later', 'v'))?.code).toBe(Code.Ok);
@@ -364,7 +372,7 @@ describe.each([
     cluster.pass(3000);
     for (let at = 0; at < writes; at += 1) cluster.run(2, cluster.set(`stray ${at}`, 'v'));
     cluster.pass(500);
-    heal(cluster);
+    heal(cluster, writes);
     expect(text(cluster.run(2, cluster.get('k')))).toBe('new');
   });
 
@@ -373,7 +381,7 @@ describe.each([
     cluster.pass(3000);
     expect(cluster.run(2, cluster.set('stray', 'v'))?.code).toBe(Code.Ok);
     cluster.pass(500);
-    heal(cluster);
+    heal(cluster, 1);
   });
 });
 

@@ -57,9 +57,7 @@ test('only secondaries of one log send probes, and a new primary does not wait f
 });
 
 test('a secondary that has started is not ready until it hears the other one', () => {
-  const cluster = begin(
-    ({ from, to, message }) => from === 2 && to === 4 && message.type === 'beacon',
-  );
+  const cluster = begin(({ from, to }) => from === 2 && to === 4);
   const obstacle = (): string => new StartGate().obstacle(cluster.node(4).machine);
   expect(obstacle()).toBe('it started, and servers 2 and 4 cannot reach each other');
   cluster.lost = () => false;

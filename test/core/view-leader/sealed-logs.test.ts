@@ -105,7 +105,7 @@ describe('after servers were stopped one by one', () => {
 });
 
 test('a log whose floor has fallen gets no seal, and its last server is needed', () => {
-  const before = founded(3);
+  const before = founded(3, {}, { degradeAfterMs: 30_000 });
   leave(before, 1);
   leave(before, 2);
   before.pass(31_000);

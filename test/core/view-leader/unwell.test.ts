@@ -53,7 +53,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       return harness;
     },
     /32 buckets take no writes: too few in-sync replicas/,
-    /they wait for servers 2, 3; in \d+ s they take writes with one copy/,
+    /they wait for servers 2, 3; to accept writes with one copy from now on/,
   ],
   'most servers vanish, and nothing misses them': [
     () => {

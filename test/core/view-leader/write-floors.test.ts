@@ -77,6 +77,44 @@ describe.each([
   });
 });
 
+describe.each([
+  ['three servers', {}],
+  ['a shard of three', { policy: 'shards', shardCount: 1 }],
+])('with %s, two of which are gone', (_name, parameters) => {
+  function lastOfThree(degradeAfterMs?: number): LeaderHarness {
+    const harness = founded(3, parameters, { degradeAfterMs });
+    for (const server of [2, 3]) {
+      harness.alive.delete(server);
+      harness.unheard.set(1, [2, 3]);
+      harness.pass(3000);
+    }
+    harness.pass(120_000);
+    return harness;
+  }
+
+  test('the last one takes no writes until the others are removed', () => {
+    const harness = lastOfThree();
+    expect(writable(harness)).toBe(0);
+    for (const id of ['id 2', 'id 3']) expect(harness.operator.remove(id, false).ok).toBe(true);
+    harness.pass(100);
+    expect(writable(harness)).toBe(32);
+  });
+
+  test('the last one takes no writes after a successor of both has failed, too', () => {
+    const harness = lastOfThree();
+    harness.register(4);
+    harness.pass(2000);
+    harness.alive.delete(4);
+    harness.unheard.set(1, [2, 3, 4]);
+    harness.pass(120_000);
+    expect(writable(harness)).toBe(0);
+  });
+
+  test('the last one takes writes after --degrade-after, if that is set', () => {
+    expect(writable(lastOfThree(30_000))).toBe(32);
+  });
+});
+
 test('a copy that is being made is waited for, however long that takes', () => {
   const harness = pair();
   harness.alive.delete(2);

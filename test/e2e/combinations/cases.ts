@@ -282,6 +282,11 @@ const CLIENT: Record<string, Case> = {
     const { protocol, formerProtocol } = await internals(kvs).finalizeUpgrade();
     expect(protocol).toBe(formerProtocol);
   }),
+  'internal.resumeServers': after(async ({ kvs }) => {
+    const resumed = internals(kvs).resumeServers({ ids: [], acceptDataLoss: true });
+    const refusal = await resumed.catch((error: KvsError) => error);
+    if ((refusal as KvsError).code !== 'NOTHING_TO_RESUME') throw refusal;
+  }),
   'Admin.status': after(async ({ kvs }) => {
     expect((await kvs.admin.status()).servers.length).toBeGreaterThanOrEqual(3);
   }),
@@ -522,7 +527,7 @@ export const CASES: Readonly<Record<string, Case>> = { ...CLIENT, ...CAUSAL, ...
 
 /** True for a case that only an administrator can run. Others run with permissions on keys. */
 export function needsAdministrator(name: string): boolean {
-  return /^\w+Admin\.|\.(snapshot|wholeView|restoreView|recordBackup|restore|finalizeUpgrade)$/.test(
+  return /^\w+Admin\.|\.(snapshot|wholeView|restoreView|recordBackup|restore|finalizeUpgrade|resumeServers)$/.test(
     name,
   );
 }

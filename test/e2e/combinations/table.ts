@@ -102,6 +102,7 @@ internal.wholeView              p     denied  denied  ok      ok      ok      ok
 internal.restoreView            p     denied  denied  ok      ok      ok      ok      ok        other
 internal.recordBackup           p     denied  denied  ok      ok      ok      ok      ok        other
 internal.finalizeUpgrade        p     denied  denied  ok      ok      ok      ok      ok        other
+internal.resumeServers          p     denied  denied  ok      ok      ok      ok      ok        other
 Admin.status                    p     ok      ok      ok      ok      ok      ok      ok        other
 internal.view                   p     ok      ok      ok      ok      ok      ok      ok        ok
 Admin.locate                    p     ok      ok      ok      ok      ok      ok      ok        ok

@@ -216,6 +216,7 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
   }),
   fc.record({ type: fc.constant('received' as const), log: small, records: small, bytes: small }),
   fc.record({ type: fc.constant('copied' as const), log: small }),
+  fc.record({ type: fc.constant('committed' as const), log: small, sequence: small }),
   fc.record({ type: fc.constant('dropped' as const), log: small, buckets }),
   fc.record({
     type: fc.constant('regrouped' as const),

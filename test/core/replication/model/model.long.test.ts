@@ -2,6 +2,7 @@
 import { expect, test } from '@jest/globals';
 
 import { search } from './model.js';
+import { searchOutdated } from './outdated.js';
 
 const LEARNERS = { epochs: 3, hasLearners: true };
 const OLDER_DISK = { epochs: 2, hasOlderDisk: true };
@@ -52,4 +53,17 @@ test.each([
   ['removal of the seal', SEAL],
 ] as const)('the search finds a violation without the %s', (without, options) => {
   expect(search({ ...options, without }).trace).not.toEqual([]);
+});
+
+test('no outdated disks serve against the mark, or delete the last copy of a write', () => {
+  expect(searchOutdated()).toEqual({ trace: [], outcomes: ['kept', 'refused', 'served'] });
+});
+
+test.each([
+  ['mark', 'an outdated copy serves'],
+  ['stored mark', 'an outdated copy serves'],
+  ['sound replica', 'the sound replica has left'],
+  ['kept copy', 'a write is deleted'],
+] as const)('outdated disks do harm without the rule of the %s', (rule, violation) => {
+  expect(searchOutdated(rule).trace.at(-1)).toBe(violation);
 });
