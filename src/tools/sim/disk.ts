@@ -147,8 +147,7 @@ export class Disk {
   /** Replaces the disk by an older copy. The server must not run. */
   restore({ log, records, saved, incarnation }: DiskCopy): void {
     this.saved = saved;
-    // The next start may repeat the number of the last one. A lower one would be refused.
-    this.incarnation = Math.max(incarnation, this.incarnation - 1);
+    this.incarnation = incarnation;
     this.log.restore(log);
     this.store.restore(records);
   }

@@ -164,6 +164,11 @@ export class LeaderProcess implements ElectionOutbox {
     this.command(({ operator }) => operator.remove(id, acceptsLoss()));
   }
 
+  /** An operator accepts the loss for which these servers wait. */
+  resumeServers(ids: readonly string[]): void {
+    this.command(({ operator }) => operator.resume(ids, true));
+  }
+
   /** True if the view leader receives the server's heartbeats. */
   hears(server: Ordinal): boolean {
     const machine = this.election.tenure?.leader;

@@ -183,7 +183,7 @@ export class SimulatedLog {
       this.views.push({ position, epoch });
       return;
     }
-    if (record.type === 'unread') return;
+    if (record.type === 'unread' || record.type === 'committed') return;
     // A causal change is in the store when it is logged, so a checkpoint needs no more of it.
     if (record.type === 'causal' || record.type === 'copied' || record.type === 'received') return;
     if (record.type === 'regrouped') {

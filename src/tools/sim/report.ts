@@ -58,6 +58,7 @@ function commandOf({ seed, limits }: RunReport, sabotage: string): string {
     ...(watchers === 0 ? [] : ['--watchers', String(watchers)]),
     ...(limits.slow === true ? ['--slow'] : []),
     ...(limits.hostile === true ? ['--hostile'] : []),
+    ...(limits.outdated === true ? ['--outdated'] : []),
   ];
   if (flags.length === 0) return `make sim SEED=${seed}`;
   return `node dist/tools/sim/main.js --seed ${seed} ${flags.join(' ')}`;

@@ -76,6 +76,7 @@ import { GROUP_KINDS } from '../checkers/groups.js';
 import { Contention } from './contention.js';
 import { calmTimeoutMs, isUnanswered } from './library/application.js';
 import { LongMove } from './long-move.js';
+import { OUTCOMES, OutdatedDisks } from './outdated-disks.js';
 import { SmallDisks } from './small-disks.js';
 import { Stops } from './stops.js';
 import { WALL_SET_BACK, World } from './world.js';
@@ -107,6 +108,8 @@ const WITH_SMALL_DISKS = 0.08;
 const WITH_CONTENTION = 0.05;
 /** Share of the runs that end with stops of a whole second cluster. */
 const WITH_STOPS = 0.1;
+/** Share of the runs that end with a second cluster whose disks return older. */
+const WITH_OUTDATED_DISKS = 0.1;
 /** Share of the causal runs in which clocks may be set back, and no causal value expires. */
 const WITH_CLOCKS_SET_BACK = 0.3;
 /** An ordered namespace has many records in one bucket, which must be copied in time. */
@@ -152,6 +155,8 @@ export interface Limits {
   readonly slow?: boolean;
   /** Adds a `HostileClient`. The other clients then have no users. */
   readonly hostile?: boolean;
+  /** Runs nothing but `OutdatedDisks`. */
+  readonly outdated?: boolean;
 }
 
 /**
@@ -244,12 +249,15 @@ class Run {
     const faults = this.begin();
     const failed = new FailedAssertion(this.world.clock);
     try {
-      await failed.during(() => this.live(faults));
-      this.judge();
-      await this.moveLong();
-      this.moveOnSmallDisks();
-      this.contend();
-      this.stopAll();
+      if (!this.isOnlyOutdated) {
+        await failed.during(() => this.live(faults));
+        this.judge();
+        await this.moveLong();
+        this.moveOnSmallDisks();
+        this.contend();
+        this.stopAll();
+      }
+      this.outdateDisks();
     } catch (error) {
       const what = error instanceof Error ? (error.stack ?? error.message) : String(error);
       this.violations.push({ promise: BUG, what, keys: [] });
@@ -287,6 +295,7 @@ class Run {
     // A sabotage must be caught by the checker of its promise.
     const refusals = this.sabotage === HONEST ? coverage.problems : [];
     for (const what of refusals) this.violations.push({ promise: 'coverage', what, keys: [] });
+    if (this.isOnlyOutdated) return coverage.expect(...Object.values(OUTCOMES));
     coverage.expect(...kindsSentBy((by) => by === 'plain' || (this.limits[by] ?? 0) > 0));
     const { ordered = 0, watchers = 0 } = this.limits;
     const impossible = [
@@ -301,6 +310,7 @@ class Run {
       'fault small disks',
       'fault contention',
       'fault stops',
+      'fault outdated disks',
       WALL_SET_BACK,
       ...GROUP_KINDS,
       ...Object.values(PARTS),
@@ -485,6 +495,20 @@ class Run {
     const isDrawn = sabotage === HONEST && random.chance(WITH_STOPS);
     if (isDrawn) this.world.coverage.count('fault stops');
     if (isDrawn || sabotage.stops) violations.push(...new Stops(random, sabotage).run());
+  }
+
+  private get isOnlyOutdated(): boolean {
+    return this.limits.outdated ?? this.sabotage.outdated ?? false;
+  }
+
+  private outdateDisks(): void {
+    const { sabotage, violations } = this;
+    const { coverage } = this.world;
+    const random = this.random.fork('outdated disks');
+    const isDrawn = random.chance(WITH_OUTDATED_DISKS) && sabotage === HONEST;
+    if (!isDrawn && !this.isOnlyOutdated) return;
+    coverage.count('fault outdated disks');
+    violations.push(...new OutdatedDisks(random, sabotage, coverage).run());
   }
 
   private contend(): void {

@@ -1,3 +1,4 @@
+import { BUILD } from '../../core/common/build.js';
 import {
   DEFAULT_SERVER_SETTINGS,
   type ServerSettings,
@@ -190,6 +191,7 @@ function drawAll(random: Prng): Settings {
       rebalanceRateBytes: random.pick([0, 0, 2_000, 50_000]),
       rebalancePaused: false,
       slowAfterMs: 0,
+      protocol: BUILD.newestProtocol,
     },
     server: {
       tickMs: 20,

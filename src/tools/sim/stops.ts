@@ -1,6 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
-import { Operation, type Result } from '../../core/common/operation.js';
+import { TOLERATED_SKEW_MS } from '../../core/common/limits.js';
+import { ConditionKind, Operation, type Result } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
 import { only, type OrderedRequest, PLAIN_READ } from '../../core/common/ordered.js';
 import { NO_CONTEXT } from '../../core/common/session-context.js';
@@ -25,10 +26,13 @@ const CAUSAL = 1;
 const ROUNDS = 4;
 const HISTORY = { ms: 600_000, bytes: 1e6 };
 const TIMEOUT_MS = 10_000;
+const DAY_MS = 24 * 3_600_000;
+const CLIENT = 'stops'.padEnd(16, '.');
 
 /**
  * A whole cluster is stopped, suspended or paused again and again. Values of every kind of
  * namespace must end on time, also for reads that arrive with the first messages afterwards (TTL).
+ * At the end, one wrong clock must change no lifetime in the strong namespaces.
  */
 export class Stops {
   private readonly world: World;
@@ -36,6 +40,8 @@ export class Stops {
   private sequence = 0;
   private open = 0;
   private answers = 0;
+  /** False once a clock was wrong, because a causal replica has only its own. */
+  private readsCausal = true;
 
   constructor(
     private readonly random: Prng,
@@ -74,9 +80,50 @@ export class Stops {
       for (let left = 6; left > 0; left -= 1) this.readAll(random.pick([10, 300, 1000]));
       this.awaitAnswers();
     }
+    const { servers, view } = world.settings;
+    if (Math.min(servers, view.replicaCount) >= 3) this.setOneClock();
     const { violations } = this.lifetimes;
     if (this.answers === 0) violations.push({ promise: 'TTL', what: 'nothing was read', keys: [] });
     return [...violations, ...world.watch.violations];
+  }
+
+  /** Sets the wall clock of a primary a day off, beside two right ones. */
+  private setOneClock(): void {
+    const { world, random } = this;
+    const host = world.host(random.pick(world.view.rows).replicas[0]!)!;
+    const writeAll = (): void => {
+      for (const space of [0, 0, 0, FIRST_ORDERED]) this.write(space, 600_000);
+    };
+    this.readsCausal = false;
+    writeAll();
+    this.awaitAnswers();
+    host.setWall(random.pick([DAY_MS, DAY_MS, -DAY_MS]));
+    if (random.chance(0.3)) {
+      host.crash();
+      host.start();
+    }
+    for (const thenMs of [0, 5, 300, 2000]) {
+      this.touchAll();
+      writeAll();
+      this.readAll(thenMs);
+    }
+    if (world.view.rows.some(({ replicas }) => replicas[0] === host.disk.ordinal)) {
+      const what = 'a server with a wrong clock stays primary';
+      this.lifetimes.violations.push({ promise: 'TTL', what, keys: [] });
+    }
+    host.setWall(0);
+    for (const thenMs of [0, 1000, 0]) this.readAll(thenMs);
+    this.awaitAnswers();
+  }
+
+  /** Sends a write for each hashed key that changes nothing, but looks at its deadline. */
+  private touchAll(): void {
+    const condition = { condition: ConditionKind.IfVersion, ifVersion: Number.MAX_SAFE_INTEGER };
+    for (const key of this.lifetimes.keys) {
+      const numbered = { client: CLIENT, clientSequence: ++this.sequence };
+      const fields = { kind: OperationKind.Delete, key, ...condition, ...numbered };
+      if (namespaceOf(key) === 0) this.send(fields, () => undefined);
+    }
   }
 
   private stop(forMs: number): void {
@@ -109,8 +156,11 @@ export class Stops {
     const fields = isOrdered(key)
       ? orderedFields(key, { type: 'transact', conditions: [], success: [put], failure: [] })
       : { kind: OperationKind.Set, key, value, ttlMs };
-    const bounds = { skewMs: this.world.expiryErrorMs, isCausal: space === CAUSAL };
-    this.send({ ...fields, client: 'stops'.padEnd(16, '.'), clientSequence: number }, () => {
+    const bounds = {
+      skewMs: this.world.skewMs + (this.readsCausal ? 2 : TOLERATED_SKEW_MS),
+      isCausal: space === CAUSAL,
+    };
+    this.send({ ...fields, client: CLIENT, clientSequence: number }, () => {
       this.lifetimes.written(key, { ttlMs, sentMs, acknowledgedMs: clock.now, ...bounds });
     });
   }
@@ -119,6 +169,7 @@ export class Stops {
     const { world, random, lifetimes } = this;
     const sentMs = world.clock.now;
     for (const key of lifetimes.keys) {
+      if (!this.readsCausal && namespaceOf(key) === CAUSAL) continue;
       const isRange = isOrdered(key) && random.chance(0.5);
       const read = { type: 'read', range: only(plainKey(key)), options: PLAIN_READ } as const;
       this.send(isRange ? orderedFields(key, read) : { kind: OperationKind.Get, key }, (result) => {

@@ -1,4 +1,5 @@
 import { TIME_ERROR } from '../../core/causal/clock.js';
+import { BUILD } from '../../core/common/build.js';
 import type { CausalChange } from '../../core/protocol/causal-change.js';
 import type { SettingsChange } from '../../core/view-leader/cluster-settings.js';
 import type { BucketId, LogId, Ordinal } from '../../core/common/ids.js';
@@ -69,6 +70,8 @@ export class Host {
   /** The machine of the view leader to which the server sends its heartbeats. */
   leaderNode = LEADER_NODE;
   private registeredWith: Tenure | null = null;
+  /** The last value of `life` in which the server was registered. */
+  private registeredLife = -1;
   /**
    * When the server last reached an active view leader whose view store worked, in simulated ms.
    */
@@ -227,6 +230,8 @@ export class Host {
       weight: this.weight,
       incarnation: disk.incarnation,
       start: disk.starts,
+      isFirst: this.registeredLife !== life,
+      build: BUILD,
       clusterId,
       epoch,
       viewAtMs: atMs,
@@ -235,7 +240,8 @@ export class Host {
       world.leaders.on(to).register(request, (answer, tenure) => {
         world.network.send(to, node, 'registered', () => {
           if (this.life !== life) return;
-          if (answer.ok) [this.registeredWith, this.leaderNode] = [tenure, to];
+          if (answer.ok)
+            [this.registeredWith, this.leaderNode, this.registeredLife] = [tenure, to, life];
           this.onRegistered(answer);
         });
       });

@@ -12,6 +12,7 @@ import { LIVENESS } from './liveness.js';
 import { REACH } from './reach.js';
 import { OPERATORS } from './operators.js';
 import { ORDERED } from './ordered.js';
+import { OUTDATED } from './outdated.js';
 import { PERMISSIONS } from './permissions.js';
 import { RANGES } from './ranges.js';
 import { REPLICATION } from './replication.js';
@@ -42,6 +43,7 @@ export const SABOTAGES: readonly Sabotage[] = [
   ...LIVENESS,
   ...SLOWNESS,
   ...OPERATORS,
+  ...OUTDATED,
   ...ORDERED,
   ...WATCHES,
   ...PERMISSIONS,

@@ -44,6 +44,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly contention?: boolean;
   /** True if `Stops` are needed. Other sabotages run without them. */
   readonly stops?: boolean;
+  /** True if only `OutdatedDisks` are needed. Other sabotages run without them. */
+  readonly outdated?: boolean;
   /** Replaces methods for one run. The returned function restores them. */
   install?(): () => void;
 }
