@@ -48,10 +48,10 @@ export class DiskWatch {
     if (this.looking || this.isStopped) return;
     this.looking = true;
     try {
-      const { bavail, blocks, bsize } = await (mayBlock ? statfsSync : statfs)(this.directory);
-      const freeBytes = bavail * bsize;
+      const { bavail, blocks, frsize } = await (mayBlock ? statfsSync : statfs)(this.directory);
+      const freeBytes = bavail * frsize;
       const isFirst = this.space === null;
-      this.space = { freeBytes, sizeBytes: blocks * bsize };
+      this.space = { freeBytes, sizeBytes: blocks * frsize };
       const { level } = this;
       this.extraBytes = this.extraFor(freeBytes);
       this.level = this.levelWith(freeBytes - this.extraBytes);

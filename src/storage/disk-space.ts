@@ -6,8 +6,8 @@ const BLOCK_BYTES = 512;
 
 /** Returns the space that this process may still use on the file system of a path. */
 export async function freeBytesAt(path: string): Promise<number> {
-  const { bavail, bsize } = await statfs(path);
-  return bavail * bsize;
+  const { bavail, frsize } = await statfs(path);
+  return bavail * frsize;
 }
 
 /** Returns the space that the files of a directory take whose names end with `suffix`. */
