@@ -50,7 +50,7 @@ export class SmallDisk {
   }
 
   get freeBytes(): number {
-    const { bavail, bsize } = statfsSync(this.path);
-    return bavail * bsize;
+    const { bavail, frsize } = statfsSync(this.path);
+    return bavail * frsize;
   }
 }

@@ -99,8 +99,8 @@ export class ClusterImage {
     const minInSync = Math.min(2, replicas);
     await this.leader.start({ buckets: BUCKETS, replicas, minInSync });
     // A server that is short of space takes a checkpoint every few seconds.
-    const { bavail, bsize } = statfsSync(this.directory);
-    const minFreeBytes = Math.floor(0.7 * bavail * bsize);
+    const { bavail, frsize } = statfsSync(this.directory);
+    const minFreeBytes = Math.floor(0.7 * bavail * frsize);
     await Promise.all(this.servers.map((server) => server.start({ minFreeBytes })));
     await waitFor('all copies', PATIENCE_MS, () => this.hasAllCopies());
     return connect({ addresses: this.leader.address, timeoutMs: PATIENCE_MS });
