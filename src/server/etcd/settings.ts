@@ -15,5 +15,8 @@ export const ETCD_DEFAULTS: EtcdSettings = {
   jsonCalls: 0,
 };
 
-/** The version that servers report. Clients choose features by it, such as progress requests. */
-export const ETCD_VERSION = '3.5.21';
+/**
+ * The version that servers report. Kubernetes sends progress requests from 3.5.13 on, and kubeadm
+ * 1.34 refuses an external etcd below 3.5.24.
+ */
+export const ETCD_VERSION = '3.5.24';
