@@ -7,6 +7,7 @@ import type { StoreProblem } from '../runtime/error-code.js';
 import type { KvsError } from '../runtime/kvs-error.js';
 import { lookup } from '../transport/names.js';
 import { type Access, findAccess, type KubernetesOptions } from './kubernetes-access.js';
+import { KubernetesBackoff } from './kubernetes-backoff.js';
 import type { StoredValue, ViewStore } from './port.js';
 import { connectionError, insecure, Routes, storeError, unavailable } from './remote.js';
 
@@ -35,7 +36,10 @@ interface Body {
 interface Answer {
   readonly status: number;
   readonly body: Body;
+  readonly retryAfter?: string | undefined;
 }
+
+type RouteOptions = https.RequestOptions & { readonly agent: http.Agent };
 
 /**
  * The key `view` of a Secret. Its version is the Secret's `resourceVersion`, which also changes
@@ -45,6 +49,7 @@ interface Answer {
 export class KubernetesViewStore implements ViewStore {
   /** Each keeps at most one idle connection. */
   private readonly agents: Routes<http.Agent>;
+  private readonly backoff = new KubernetesBackoff<http.Agent>(ROUTES);
   private access: Promise<Access> | null;
   private isClosed = false;
   private probedMs = -Infinity;
@@ -152,17 +157,16 @@ export class KubernetesViewStore implements ViewStore {
     throw storeError(this.name, 'FOREIGN', what, 'name another Secret in --view-store');
   }
 
-  private refusal({ status, body }: Answer): KvsError {
-    const what = `the API server answers ${status} ${body.message ?? ''}`.trim();
+  private refusal(answer: Answer): KvsError {
+    const { status } = answer;
     const error = (problem: StoreProblem, hint: string): KvsError =>
-      storeError(this.name, problem, what, hint);
+      storeError(this.name, problem, describe(answer), hint);
     if (status === 401) return error('LOGIN', 'renew the token or the client certificate');
     if (status === 403)
       return error(
         'DENIED',
         'grant this Kubernetes account the permissions get and update on the Secret',
       );
-    if (status === 408 || status === 429 || status >= 500) return unavailable(this.name, what);
     return error('SETTINGS', 'check the address of the API server, the namespace and the name');
   }
 
@@ -196,20 +200,33 @@ export class KubernetesViewStore implements ViewStore {
         const url = method === 'POST' ? secrets : `${secrets}/${name}`;
         const options = { ...tls, agent, method, headers, signal };
         if (this.mustAuthenticate) await this.refuseIfOpen(url, options);
-        answer = await exchange(url, options, body);
+        answer = await this.send(url, options, body);
       } catch (cause) {
         const error = connectionError(this.name, server, cause, TLS_HINT);
         if (!error.retryable) forget();
         throw error;
       }
-      if (answer.status >= 500) throw this.refusal(answer);
       if (answer.status !== 401 || !isFirst) return answer;
       forget();
     }
   }
 
+  /** Rejects if the API server is overloaded or unavailable, and during the pause after that. */
+  private async send(url: string, options: RouteOptions, body: object | null): Promise<Answer> {
+    this.backoff.throwIfPaused(options.agent);
+    const answer = await exchange(url, options, body);
+    const { status, retryAfter } = answer;
+    if (status === 408 || status === 429 || status >= 500) {
+      const error = unavailable(this.name, describe(answer));
+      this.backoff.onRefused(options.agent, error, retryAfter);
+      throw error;
+    }
+    this.backoff.onServed();
+    return answer;
+  }
+
   /** Rejects if a stranger could pose as the API server, or is given the Secret (S3). */
-  private async refuseIfOpen(url: string, options: https.RequestOptions): Promise<void> {
+  private async refuseIfOpen(url: string, options: RouteOptions): Promise<void> {
     if (!url.startsWith('https:') || options.rejectUnauthorized !== true) {
       const hint =
         'use an https address with a certificate-authority, without insecure-skip-tls-verify';
@@ -217,7 +234,7 @@ export class KubernetesViewStore implements ViewStore {
     }
     if (options.method !== 'GET' || performance.now() - this.probedMs < PROBE_MS) return;
     const anonymous = { ...options, cert: undefined, key: undefined, headers: {} };
-    const answer: Answer = await exchange(url, anonymous, null).catch(
+    const answer: Answer = await this.send(url, anonymous, null).catch(
       (error: NodeJS.ErrnoException) => {
         // A proxy may refuse the handshake of a client without a certificate.
         if (options.cert === undefined || !/^ERR_SSL_.*ALERT/.test(error.code ?? '')) throw error;
@@ -228,9 +245,12 @@ export class KubernetesViewStore implements ViewStore {
       const what = 'the API server gives the Secret to callers without credentials';
       throw insecure(this.name, what, 'take that permission from system:anonymous');
     }
-    if (this.refusal(answer).retryable) throw this.refusal(answer);
     this.probedMs = performance.now();
   }
+}
+
+function describe({ status, body }: Answer): string {
+  return `the API server answers ${status} ${body.message ?? ''}`.trim();
 }
 
 function versionOf(secret: Body | null): string | null {
@@ -259,10 +279,10 @@ async function exchange(
     if (text.length > MOST_ANSWER_BYTES)
       throw new Error('the answer of the Kubernetes API server is too large');
   }
-  const status = response.statusCode ?? 0;
+  const head = { status: response.statusCode ?? 0, retryAfter: response.headers['retry-after'] };
   try {
-    return { status, body: (JSON.parse(text) ?? {}) as Body };
+    return { ...head, body: (JSON.parse(text) ?? {}) as Body };
   } catch {
-    return { status, body: {} };
+    return { ...head, body: {} };
   }
 }
