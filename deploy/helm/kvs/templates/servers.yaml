@@ -29,49 +29,7 @@ spec:
     - { name: kvs, port: 7400, targetPort: kvs }
     - { name: etcd, port: 2379, targetPort: kvs }
 ---
-apiVersion: apps/v1
-kind: StatefulSet
-metadata:
-  {{- include "kvs.metadata" $component | nindent 2 }}
-spec:
-  replicas: {{ $own.replicas }}
-  serviceName: {{ include "kvs.name" . }}-server
-  # After all servers have stopped, each needs the others to become ready. Updates still roll.
-  podManagementPolicy: Parallel
-  minReadySeconds: {{ $own.minReadySeconds }}
-  selector:
-    matchLabels:
-      {{- include "kvs.selector" $component | nindent 6 }}
-  template:
-    metadata:
-      {{- include "kvs.podMetadata" (list . $own "server") | nindent 6 }}
-    spec:
-      {{- include "kvs.pod" (list . $own "server") | nindent 6 }}
-      {{- include "kvs.spread" (list . $own "server") | nindent 6 }}
-      containers:
-        - name: server
-          {{- include "kvs.container" (list . $own) | nindent 10 }}
-          command: [kvs-server]
-          args:
-            {{- include "kvs.daemonArgs" (list . "server" 7411 7481) | nindent 12 }}
-            - --leader={{ include "kvs.domain" (list . "viewleader") }}
-            # The root of a volume may have other files, and belongs to another user.
-            - --data-dir=/data/kvs
-            {{- include "kvs.options" $own.options | indent 12 }}
-          env:
-            {{- include "kvs.daemonEnv" . | nindent 12 }}
-            {{- include "kvs.items" $own.env | indent 12 }}
-          ports:
-            - { name: kvs, containerPort: 7411 }
-            - { name: http, containerPort: 7481 }
-          {{- include "kvs.probes" . | nindent 10 }}
-          volumeMounts:
-            - { name: data, mountPath: /data }
-            {{- include "kvs.volumeMounts" . | nindent 12 }}
-            {{- include "kvs.items" $own.volumeMounts | indent 12 }}
-      volumes:
-        {{- include "kvs.volumes" (list . (list "node")) | nindent 8 }}
-        {{- include "kvs.items" $own.volumes | indent 8 }}
+{{ include "kvs.statefulSet" (list . $own "server" (include "kvs.serverPod" .)) }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -85,3 +43,36 @@ spec:
         resources:
           requests:
             storage: {{ $own.storage.size | quote }}
+
+{{- define "kvs.serverPod" -}}
+{{- $own := .Values.servers -}}
+metadata:
+  {{- include "kvs.podMetadata" (list . $own "server") | nindent 2 }}
+spec:
+  {{- include "kvs.pod" (list . $own "server") | nindent 2 }}
+  {{- include "kvs.spread" (list . $own "server") | nindent 2 }}
+  containers:
+    - name: server
+      {{- include "kvs.container" (list . $own) | nindent 6 }}
+      command: [kvs-server]
+      args:
+        {{- include "kvs.daemonArgs" (list . "server" 7411 7481) | nindent 8 }}
+        - --leader={{ include "kvs.domain" (list . "viewleader") }}
+        # The root of a volume may have other files, and belongs to another user.
+        - --data-dir=/data/kvs
+        {{- include "kvs.options" $own.options | indent 8 }}
+      env:
+        {{- include "kvs.daemonEnv" . | nindent 8 }}
+        {{- include "kvs.items" $own.env | indent 8 }}
+      ports:
+        - { name: kvs, containerPort: 7411 }
+        - { name: http, containerPort: 7481 }
+      {{- include "kvs.probes" . | nindent 6 }}
+      volumeMounts:
+        - { name: data, mountPath: /data }
+        {{- include "kvs.volumeMounts" . | nindent 8 }}
+        {{- include "kvs.items" $own.volumeMounts | indent 8 }}
+  volumes:
+    {{- include "kvs.volumes" (list . (list "node")) | nindent 4 }}
+    {{- include "kvs.items" $own.volumes | indent 4 }}
+{{- end }}
