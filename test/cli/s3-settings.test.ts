@@ -4,10 +4,11 @@ import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer, type RequestListener, type Server } from 'node:http';
 import { createServer as createSecureServer } from 'node:https';
-import type { AddressInfo } from 'node:net';
+import { type AddressInfo, connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
+import { pipeline } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 
 import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
@@ -47,7 +48,12 @@ afterEach(() => {
 });
 
 /** `URL` in the profile stands for the server, which a variable names otherwise. */
-async function bucketWith(profile: string, variables: object, scheme = 'http'): Promise<S3Bucket> {
+async function bucketWith(
+  profile: string,
+  variables: object,
+  scheme = 'http',
+  stallMs = 30_000,
+): Promise<S3Bucket> {
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const url = `${scheme}://s3.test:${(server.address() as AddressInfo).port}`;
   writeFileSync(join(directory, 'config'), `[default]\n${profile.replace('URL', url)}`);
@@ -59,7 +65,7 @@ async function bucketWith(profile: string, variables: object, scheme = 'http'): 
     ...(!profile.includes('URL') && { AWS_ENDPOINT_URL: url }),
     ...variables,
   });
-  return S3Bucket.open('backups', { note: () => undefined });
+  return S3Bucket.open('backups', { note: () => undefined, stallMs });
 }
 
 test.each([
@@ -76,14 +82,72 @@ test.each([
   expect(requests).toMatchObject([expected]);
 });
 
-test('AWS_CA_BUNDLE names a private CA', async () => {
+/** Replaces the server by one with TLS. Returns the variable that makes a client trust it. */
+async function withTls(): Promise<object> {
   await createCa(directory);
   await createNode(['s3.test'], directory);
   const [cert, key] = ['crt', 'key'].map((end) => readFileSync(join(directory, `node.${end}`)));
   server = createSecureServer({ cert, key }, record);
-  const bucket = await bucketWith('', { AWS_CA_BUNDLE: join(directory, 'ca.crt') }, 'https');
+  return { AWS_CA_BUNDLE: join(directory, 'ca.crt') };
+}
+
+test('AWS_CA_BUNDLE names a private CA', async () => {
+  const bucket = await bucketWith('', await withTls(), 'https');
   await bucket.folder('').remove('a');
   expect(requests).toHaveLength(1);
+});
+
+// `PROXY` stands for the host and the port of the proxy.
+test.each<[string, Record<string, string>, boolean]>([
+  ['http', { HTTP_PROXY: 'http://PROXY' }, true],
+  ['http', { HTTP_PROXY: 'PROXY' }, true],
+  ['http', { http_proxy: 'http://PROXY', HTTP_PROXY: 'http://127.0.0.1:1' }, true],
+  ['http', { HTTPS_PROXY: 'http://PROXY' }, false],
+  ['https', { HTTPS_PROXY: 'http://PROXY' }, true],
+  ['https', { HTTP_PROXY: 'http://PROXY' }, false],
+  ['http', { HTTP_PROXY: 'http://PROXY', NO_PROXY: 'other.test, s3.test' }, false],
+  ['http', { HTTP_PROXY: 'http://PROXY', NO_PROXY: '.test' }, false],
+  ['http', { HTTP_PROXY: 'http://PROXY', no_proxy: 'test' }, false],
+  ['http', { HTTP_PROXY: 'http://PROXY', NO_PROXY: '*' }, false],
+  ['http', { HTTP_PROXY: 'http://PROXY', NO_PROXY: '3.test,' }, true],
+])('%s with %j uses the proxy: %j', async (scheme, variables, isProxied) => {
+  let passed = 0;
+  const proxy = createServer((_, response) => {
+    passed += 1;
+    response.writeHead(204, { connection: 'close' }).end();
+  }).on('connect', (_, socket) => {
+    passed += 1;
+    const target = connect((server.address() as AddressInfo).port, '127.0.0.1');
+    socket.write('HTTP/1.1 200 OK\r\n\r\n');
+    pipeline(socket, target, socket, () => undefined);
+  });
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  try {
+    const address = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+    const own = Object.entries(variables).map(([name, text]) => [
+      name,
+      text.replace('PROXY', address),
+    ]);
+    const all = { ...Object.fromEntries(own), ...(scheme === 'https' && (await withTls())) };
+    await (await bucketWith('', all, scheme)).folder('').remove('a');
+    expect(passed).toBe(Number(isProxied));
+  } finally {
+    proxy.close();
+  }
+});
+
+test('connections to a silent proxy are closed, so that the command can exit', async () => {
+  const proxy = createServer().on('connect', (_, socket) => {
+    socket
+      .on('error', () => undefined)
+      .on('end', () => socket.destroy())
+      .resume();
+  });
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  const HTTPS_PROXY = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+  const bucket = await bucketWith('', { HTTPS_PROXY, AWS_MAX_ATTEMPTS: '1' }, 'https', 100);
+  await expect(bucket.folder('').list()).rejects.toMatchObject({ code: 'S3_UNAVAILABLE' });
+  await once(proxy.close(), 'close');
 });
 
 test('KVS_S3_PART_SIZE sets the size of all parts', async () => {
@@ -97,6 +161,8 @@ test('KVS_S3_PART_SIZE sets the size of all parts', async () => {
 test.each([
   ['AWS_S3_ADDRESSING_STYLE', 'host'],
   ['AWS_CA_BUNDLE', '/no/such/file'],
+  ['HTTPS_PROXY', 'socks5://127.0.0.1:1'],
+  ['HTTP_PROXY', 'http://127.0.0.1:port'],
   ['KVS_S3_PART_SIZE', '1MiB'],
   ['KVS_S3_PART_SIZE', 'large'],
 ])('%s=%s is refused by name', async (name, value) => {

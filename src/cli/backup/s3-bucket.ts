@@ -3,7 +3,7 @@ import process from 'node:process';
 import type { Readable } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { type CompletedPart, S3 } from '@aws-sdk/client-s3';
+import { type CompletedPart, type CompleteMultipartUploadRequest, S3 } from '@aws-sdk/client-s3';
 
 import { CommandError, Exit } from '../exit-code.js';
 import { existing } from '../files/whole-files.js';
@@ -17,6 +17,7 @@ const PARTS_HELD = 4;
 const AGAIN_MS = 1000;
 /** Name of the metadata that identifies the upload of an object. */
 const UPLOAD = 'kvs-upload';
+const PRECONDITION_FAILED = 412;
 
 export interface S3Options {
   /** Receives a sentence for the user. */
@@ -32,6 +33,11 @@ interface S3Failure extends Error {
   readonly code?: string;
   readonly $metadata?: { readonly httpStatusCode?: number };
 }
+
+/** What has a name. `unknown`: HEAD was refused, as for credentials that may only write. */
+type Found = { readonly upload: string | undefined } | 'absent' | 'unknown';
+
+type WholeUpload = CompleteMultipartUploadRequest & { readonly Key: string };
 
 /**
  * Returns the size of the part of an upload that follows `before` others. The size of a backup is
@@ -57,16 +63,26 @@ export class S3Bucket {
   static async open(bucket: string, options: S3Options): Promise<S3Bucket> {
     // The warning is about later versions of the library, which an operator does not choose.
     process.env['AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED'] ??= 'true';
-    const { client, ca, partBytes: fixedBytes } = await s3Settings();
+    const { client, agent: settings, partBytes: fixedBytes } = await s3Settings();
     const { stallMs = 30_000 } = options;
+    // Only the agent's own timeout closes the connection to a silent proxy.
+    const agent = { ...settings, timeout: stallMs };
+    const requestHandler = {
+      connectionTimeout: stallMs,
+      socketTimeout: stallMs,
+      httpAgent: agent,
+      httpsAgent: agent,
+    };
+    // The library requests the credentials of single sign-on with `clientConfig`.
+    const connections = { requestHandler, clientConfig: { requestHandler } };
     const s3 = new S3({
       ...client,
+      ...connections,
       followRegionRedirects: true,
       // Not all servers accept the newer checksums. Parts have an MD5 sum, and blocks a CRC.
       requestChecksumCalculation: 'WHEN_REQUIRED',
       responseChecksumValidation: 'WHEN_REQUIRED',
       expectContinueHeader: false,
-      requestHandler: { connectionTimeout: stallMs, socketTimeout: stallMs, httpsAgent: { ca } },
     });
     return new S3Bucket(s3, bucket, options, (before) => fixedBytes ?? partBytes(before));
   }
@@ -79,14 +95,6 @@ export class S3Bucket {
     const ending = new AbortController();
     const ask = <T>(call: (options: { abortSignal: AbortSignal }) => Promise<T>): Promise<T> =>
       this.ask(key, () => call({ abortSignal: ending.signal }), ending.signal);
-    /** Resolves to null if there is no object, or if the credentials may not read it. */
-    const uploadOfObject = (): Promise<string | null> =>
-      ask((options) =>
-        s3.headObject(object, options).then(
-          ({ Metadata }) => Metadata?.[UPLOAD] ?? '',
-          (error: S3Failure) => (isPassing(error) ? Promise.reject(error) : null),
-        ),
-      );
     const id = randomUUID();
     const creation = { ...object, Metadata: { [UPLOAD]: id } };
     const { UploadId } = await ask((options) => s3.createMultipartUpload(creation, options));
@@ -108,24 +116,17 @@ export class S3Bucket {
         );
       });
     };
-    const refuseExisting = async (): Promise<void> => {
-      if ((await uploadOfObject()) !== null) throw existing(name);
-    };
-    await refuseExisting().catch((error: unknown) => abort().then(() => Promise.reject(error)));
+    // The condition of the completion decides. This check only saves an upload that would fail.
+    await this.refuseExisting(key, ending.signal).catch((error: unknown) =>
+      abort().then(() => Promise.reject(error)),
+    );
     return {
       name,
       write: (bytes) => parts.add(bytes),
       rewind: () => parts.rewind(),
-      async commit() {
+      commit: async () => {
         const whole = { ...upload, MultipartUpload: { Parts: await parts.end() } };
-        await refuseExisting();
-        try {
-          await ask((options) => s3.completeMultipartUpload(whole, options));
-        } catch (error) {
-          // If only the answer was lost, the repeated request finds no upload.
-          const isThere = error instanceof CommandError && error.exitCode === Exit.Refused;
-          if (!isThere || (await uploadOfObject()) !== id) throw error;
-        }
+        await this.complete(whole, id, ending.signal);
       },
       abort: () => (aborting ??= abort()),
     };
@@ -164,6 +165,47 @@ export class S3Bucket {
     };
   }
 
+  /** Creates the object of the upload `id`, unless its name is taken. */
+  private async complete(whole: WholeUpload, id: string, abortSignal: AbortSignal): Promise<void> {
+    const { Key: key } = whole;
+    const send = (condition: { IfNoneMatch?: string }): Promise<unknown> =>
+      this.s3.completeMultipartUpload({ ...whole, ...condition }, { abortSignal });
+    const attempt = (): Promise<unknown> =>
+      send({ IfNoneMatch: '*' }).catch(async (error: S3Failure) => {
+        if (error.$metadata?.httpStatusCode === PRECONDITION_FAILED)
+          throw existing(this.nameOf(key));
+        // Without conditional writes, only a HEAD that answers 404 shows that the name is free.
+        if (!isUnsupported(error) || (await this.look(key, abortSignal)) !== 'absent') throw error;
+        return send({});
+      });
+    // Some servers ignore the condition.
+    await this.refuseExisting(key, abortSignal);
+    try {
+      await this.ask(key, attempt, abortSignal);
+    } catch (error) {
+      // If only the answer was lost, the repeated request finds no upload, or its own object.
+      const isRefused = error instanceof CommandError && error.exitCode === Exit.Refused;
+      const found = isRefused ? await this.look(key, abortSignal) : 'unknown';
+      if (typeof found !== 'object' || found.upload !== id) throw error;
+    }
+  }
+
+  private async refuseExisting(key: string, abortSignal: AbortSignal): Promise<void> {
+    if (typeof (await this.look(key, abortSignal)) === 'object') throw existing(this.nameOf(key));
+  }
+
+  private look(key: string, abortSignal: AbortSignal): Promise<Found> {
+    const head = (): Promise<Found> =>
+      this.s3.headObject({ Bucket: this.bucket, Key: key }, { abortSignal }).then(
+        ({ Metadata }) => ({ upload: Metadata?.[UPLOAD] }),
+        (error: S3Failure) => {
+          if (isPassing(error)) throw error;
+          return error.$metadata?.httpStatusCode === 404 ? 'absent' : 'unknown';
+        },
+      );
+    return this.ask(key, head, abortSignal);
+  }
+
   /** Resumes at the next byte if a connection fails. */
   private async *read(
     key: string,
@@ -198,6 +240,7 @@ export class S3Bucket {
         return answer;
       } catch (error) {
         ending?.throwIfAborted();
+        if (error instanceof CommandError) throw error;
         await this.pauseAfter(error as S3Failure, key, startMs, ending);
       }
     }
@@ -275,9 +318,14 @@ class Parts {
 }
 
 /** True if a connection has failed, or if the server asks for another attempt. */
-function isPassing({ name, $metadata }: S3Failure): boolean {
-  const status = $metadata?.httpStatusCode ?? 0;
-  return status < 300 || status === 429 || status >= 500 || name === 'RequestTimeout';
+function isPassing(error: S3Failure): boolean {
+  if (isUnsupported(error)) return false;
+  const status = error.$metadata?.httpStatusCode ?? 0;
+  return status < 300 || status === 429 || status >= 500 || error.name === 'RequestTimeout';
+}
+
+function isUnsupported({ name, $metadata }: S3Failure): boolean {
+  return $metadata?.httpStatusCode === 501 || name === 'NotImplemented';
 }
 
 function translated(error: S3Failure, target: string): CommandError {
@@ -290,16 +338,20 @@ function translated(error: S3Failure, target: string): CommandError {
     return new CommandError('S3_DENIED', what, `${hint}, ${more}`, Exit.NotAllowed);
   }
   if (isPassing(error)) {
-    const hint = 'check the network, AWS_ENDPOINT_URL and AWS_REGION';
+    const hint = 'check the network, AWS_ENDPOINT_URL, AWS_REGION, and HTTPS_PROXY or HTTP_PROXY';
     return new CommandError('S3_UNAVAILABLE', what, hint, Exit.Unavailable);
   }
-  if (status === 412) {
+  if (status === PRECONDITION_FAILED) {
     const replaced = `${target} was replaced while it was read`;
     return new CommandError('BAD_BACKUP', replaced, 'use another backup', Exit.Refused);
   }
   if (error.name === 'NoSuchKey') {
     const hint = 'check the name; a folder ends with /';
     return new CommandError('FILE_NOT_FOUND', `there is no object ${target}`, hint, Exit.Refused);
+  }
+  if (isUnsupported(error)) {
+    const hint = 'on a server without conditional writes, allow s3:GetObject and s3:ListBucket';
+    return new CommandError('S3_REFUSED', what, hint, Exit.Refused);
   }
   const hint =
     error.name === 'InvalidPart'

@@ -1,5 +1,6 @@
 // The settings of the AWS command line that its SDK for JavaScript does not read.
 import { readFile } from 'node:fs/promises';
+import type { AgentOptions } from 'node:https';
 import process from 'node:process';
 
 import { S3, type S3ClientConfig } from '@aws-sdk/client-s3';
@@ -13,8 +14,8 @@ const STYLES = ['auto', 'path', 'virtual'];
 
 export interface S3Settings {
   readonly client: Pick<S3ClientConfig, 'region' | 'endpoint' | 'forcePathStyle'>;
-  /** The only trusted CAs, as PEM; undefined: those of Node.js. */
-  readonly ca: Buffer | undefined;
+  /** The proxies, and the only trusted CAs unless they are those of Node.js. */
+  readonly agent: Pick<AgentOptions, 'ca' | 'proxyEnv'>;
   /** Size of all parts of an upload; undefined: they grow. */
   readonly partBytes: number | undefined;
 }
@@ -41,7 +42,7 @@ export async function s3Settings(): Promise<S3Settings> {
       // Other servers rarely have a DNS name for each bucket.
       forcePathStyle: style === 'auto' ? (known ?? nested) !== undefined : style === 'path',
     },
-    ca: await trustedCas(),
+    agent: { ca: await trustedCas(), proxyEnv: proxyEnv() },
     partBytes: fixedPartBytes(),
   };
 }
@@ -62,6 +63,36 @@ async function trustedCas(): Promise<Buffer | undefined> {
     const hint = 'check AWS_CA_BUNDLE, or ca_bundle of the profile';
     throw CommandError.usage(`cannot read the CA certificates for S3: ${message}`, hint);
   });
+}
+
+/** Returns the proxy variables so that Node.js reads them as the AWS command line does. */
+function proxyEnv(): NodeJS.ProcessEnv {
+  const hosts = proxyVariable('NO_PROXY')
+    .split(',')
+    .map((host) => host.trim());
+  return {
+    HTTP_PROXY: proxyUrl('HTTP_PROXY'),
+    HTTPS_PROXY: proxyUrl('HTTPS_PROXY'),
+    // Node.js exempts the subdomains of a name only if it begins with a dot.
+    NO_PROXY: hosts.flatMap((host) => (host === '' ? [] : [host, `.${host}`])).join(','),
+  };
+}
+
+/** Node.js would ignore a proxy without a scheme or with another one, and connect directly. */
+function proxyUrl(name: string): string {
+  const text = proxyVariable(name);
+  if (text === '') return '';
+  const url = URL.parse(text.includes('://') ? text : `http://${text}`);
+  if (url?.protocol === 'http:' || url?.protocol === 'https:') return url.href;
+  // The value is not shown, because it may have a password.
+  throw CommandError.usage(
+    `${name} or ${name.toLowerCase()} is not the address of an HTTP proxy`,
+    'give http://HOST:PORT or https://HOST:PORT',
+  );
+}
+
+function proxyVariable(name: string): string {
+  return process.env[name.toLowerCase()] ?? process.env[name] ?? '';
 }
 
 /** The profile's `multipart_chunksize` is not used: the tools of AWS raise it for large files. */

@@ -1,5 +1,14 @@
 import { createReadStream, createWriteStream, statSync } from 'node:fs';
-import { type FileHandle, mkdtemp, open, readdir, rename, rm, writeFile } from 'node:fs/promises';
+import {
+  type FileHandle,
+  link,
+  mkdtemp,
+  open,
+  readdir,
+  rename,
+  rm,
+  writeFile,
+} from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { Readable, Writable } from 'node:stream';
@@ -146,8 +155,7 @@ function fileSink(name: string, partial: string, file: FileHandle): BackupSink {
     async commit() {
       await file.sync();
       await file.close();
-      refuseExisting(name);
-      await rename(partial, name);
+      await publish(partial, name);
       const directory = await open(dirname(name));
       await directory.sync().finally(() => directory.close());
     },
@@ -156,6 +164,18 @@ function fileSink(name: string, partial: string, file: FileHandle): BackupSink {
       await rm(partial, { force: true }).catch(() => undefined);
     },
   };
+}
+
+/** Renames a file. Unlike `rename`, `link` fails if another process has just taken the name. */
+async function publish(partial: string, name: string): Promise<void> {
+  try {
+    await link(partial, name);
+  } catch {
+    refuseExisting(name);
+    // The file system has no hard links, such as FAT.
+    return rename(partial, name);
+  }
+  await rm(partial);
 }
 
 /** True for a named pipe or a device. */
