@@ -64,6 +64,7 @@ export class S3Server {
       AWS_CONFIG_FILE: '/dev/null',
       AWS_SHARED_CREDENTIALS_FILE: '/dev/null',
       AWS_EC2_METADATA_DISABLED: 'true',
+      no_proxy: '*',
     };
   }
 
