@@ -67,8 +67,15 @@ export class Backup {
     return this.writer.bytes;
   }
 
-  /** Resolves when the sink has committed the backup. The caller aborts the sink otherwise. */
-  async run(): Promise<void> {
+  get isComplete(): boolean {
+    return this.damaged + this.omitted.length === 0;
+  }
+
+  /**
+   * Resolves when the sink has committed the backup. The caller aborts the sink otherwise. The
+   * commit of an incomplete backup waits for `onIncomplete`.
+   */
+  async run(onIncomplete?: () => Promise<void>): Promise<void> {
     for (let attempt = 1; ; attempt += 1) {
       try {
         await this.attempt();
@@ -85,6 +92,7 @@ export class Backup {
         await this.writer.rewind();
       }
     }
+    if (!this.isComplete) await onIncomplete?.();
     await this.sink.commit();
   }
 

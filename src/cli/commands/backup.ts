@@ -9,7 +9,7 @@ import type { Contents } from '../backup/contents.js';
 import type { BackupKey } from '../backup/encryption.js';
 import type { Restore } from '../backup/restore.js';
 import type { RestoreOptions } from '../backup/restore-plan.js';
-import { fileOf, removeOlder } from '../backup/series.js';
+import { fileOf, INCOMPLETE, removeOlder } from '../backup/series.js';
 import { ABORT_MS, type BackupSink, type BackupSource, withCopy } from '../backup/storage.js';
 import { folderAt, sinkAt, sourceAt, type TargetContext } from '../backup/targets.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
@@ -36,7 +36,7 @@ export function addBackupCommands(program: Command, session: Session): void {
     )
     .option(
       '--keep <n>',
-      'after a good backup, keep only this number of backups of the cluster in the folder',
+      'after a good backup, keep only this number of good backups of the cluster in the folder',
       wholeNumber(1, 1_000_000),
     )
     .addHelpText(
@@ -160,7 +160,9 @@ async function backUp(session: Session, target: string, keep?: number): Promise<
     const stored = await sinkAt(folder === null ? target : folder.name + file, context);
     const sink = key?.encrypting(stored) ?? stored;
     const startMs = performance.now();
-    const { records, bytes, damaged, omitted, takenMs } = await save(session, client, sink);
+    const mark = folder === null ? undefined : () => markIncomplete(folder.name + file, context);
+    const backup = await save(session, client, sink, mark);
+    const { records, bytes, damaged, omitted, takenMs } = backup;
     const seconds = secondsSince(startMs);
     noteDamage(session, damaged);
     const output = target === '-' ? session.output.toStderr() : session.output;
@@ -168,7 +170,7 @@ async function backUp(session: Session, target: string, keep?: number): Promise<
       { file: sink.name, records, bytes, seconds, damaged, omitted: omitted.length },
       `wrote ${amountOf({ records, bytes })} into ${sink.name} in ${seconds.toFixed(1)} s`,
     );
-    if (damaged + omitted.length > 0) {
+    if (!backup.isComplete) {
       session.exitCode = Exit.Refused;
       return;
     }
@@ -184,6 +186,17 @@ async function backUp(session: Session, target: string, keep?: number): Promise<
   });
 }
 
+async function markIncomplete(target: string, context: TargetContext): Promise<void> {
+  const sink = await sinkAt(target + INCOMPLETE, context);
+  try {
+    await sink.write(Buffer.from('`kvs-client backup verify` shows what this backup lacks.\n'));
+    await sink.commit();
+  } catch (error) {
+    await sink.abort();
+    throw error;
+  }
+}
+
 function amountOf({ records, bytes }: Pick<Backup, 'records' | 'bytes'>): string {
   return `${plural(records, 'record')}, ${size(bytes)}`;
 }
@@ -194,7 +207,12 @@ function interrupt(): void {
 }
 
 /** Resolves when the sink has the whole backup. Aborts it otherwise. */
-async function save(session: Session, client: KvsClient, sink: BackupSink): Promise<Backup> {
+async function save(
+  session: Session,
+  client: KvsClient,
+  sink: BackupSink,
+  onIncomplete?: () => Promise<void>,
+): Promise<Backup> {
   const { stderr, interrupted } = session.surroundings;
   const progress = new Progress(stderr, 'backup:');
   // The command may not get the time to exit by itself.
@@ -206,7 +224,7 @@ async function save(session: Session, client: KvsClient, sink: BackupSink): Prom
     const saving = await import('../backup/backup.js');
     const callbacks = callbacksOf(session, progress, () => amountOf(backup));
     const backup: Backup = new saving.Backup(client, sink, callbacks);
-    await backup.run().finally(() => progress.end());
+    await backup.run(onIncomplete).finally(() => progress.end());
     return backup;
   } catch (error) {
     await sink.abort();
