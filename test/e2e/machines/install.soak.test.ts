@@ -30,6 +30,12 @@ describeInSandbox('minio')('production on machines', () => {
     for (const name of ['KvsBackupOld', 'KvsViewStoreMemberDown']) expect(rules).toContain(name);
   });
 
+  test('Prometheus listens only on the loopback address', async () => {
+    // The kernel lists 127.0.0.1:9090 as 0100007F:2382, and a listening socket with the state 0A.
+    const sockets = await machines.run('cat /proc/net/tcp*');
+    expect(sockets.match(/\w+:2382(?= \S+ 0A )/g)).toEqual(['0100007F:2382']);
+  });
+
   test('survives the loss of the machine with the active view leader, and replaces it', async () => {
     await machines.untilWell();
     const active = await machines.run('kvs-client leader list -o wide | grep -w active');
