@@ -22,6 +22,7 @@ export type SessionCallback<T = void> = (error: unknown, result?: T) => void;
 /** The store of express-session and of `@fastify/session`. */
 export interface WebSessionStore {
   get<Data = StoredSession>(id: string, callback: SessionCallback<Data | null>): void;
+  /** Does not bring back a session that a request of express-session has loaded or saved. */
   set(id: string, session: StoredSession, callback?: SessionCallback): void;
   /**
    * For `@fastify/session`: replaces a session, unless it was destroyed or regenerated. Then the
@@ -39,6 +40,15 @@ export interface WebSessionStore {
   all<Data = StoredSession>(callback: SessionCallback<Record<string, Data>>): void;
   length(callback: SessionCallback<number>): void;
   clear(callback?: SessionCallback): void;
+}
+
+type Change = (stored: StoredSession | undefined) => StoredSession | undefined;
+
+/** A session that a request of express-session has loaded or saved. */
+interface HeldSession {
+  readonly id: string;
+  /** Its data as they were loaded. Null once the request has saved other data. */
+  loaded: string | null;
 }
 
 /** A key that outlasts its cookie by less was not touched: requests take time. */
@@ -73,13 +83,32 @@ export function sessionStore(
   const sessions = namespace.json<StoredSession>(prefix);
   const leftMs = ({ cookie }: StoredSession): number =>
     cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : ttlMs;
-  const replace = async (id: string, cookieIds: unknown[], session: StoredSession) => {
-    const next = (stored: StoredSession | undefined): StoredSession => {
-      if (stored !== undefined && cookieIds.includes(cookieIdOf(stored, id))) return session;
-      const error = new Error('the session was destroyed or regenerated; nothing was saved');
-      throw Object.assign(error, { code: 'ENOENT' });
+  // A conflict during a failover has an unknown outcome, and a second save does no harm.
+  const update = (id: string, session: StoredSession, next: Change, again = next) => {
+    const attempt = async (change: Change): Promise<void> => {
+      await sessions.update(id, change, { ttlMs: wholeMs(Math.max(1, leftMs(session))) });
     };
-    await sessions.update(id, next, { ttlMs: wholeMs(Math.max(1, leftMs(session))) });
+    return attempt(next).catch((error: KvsError) => {
+      if (error.code !== 'OUTCOME_UNKNOWN') throw error;
+      return attempt(again);
+    });
+  };
+  const held = new WeakMap<StoredSession, HeldSession>();
+  const save = async (id: string, session: StoredSession): Promise<void> => {
+    const known = held.get(session);
+    if (known?.id !== id) {
+      await setUnlessExpired(sessions, id, session, leftMs(session));
+      // Only a `Session` of express-session has a request.
+      if (Object.hasOwn(session, 'req')) held.set(session, { id, loaded: null });
+      return;
+    }
+    const data = dataOf(session);
+    if (data !== known.loaded) known.loaded = null;
+    // By default express-session also saves unchanged data, which may be outdated by now.
+    const own = known.loaded === null ? (JSON.parse(data) as object) : null;
+    // A lost session is no error: the result is that of a save just before the logout.
+    const next: Change = (stored) => stored && { ...(own ?? stored), cookie: session.cookie };
+    await update(id, session, next);
   };
   const store: WebSessionStore = {
     get: (id, callback) =>
@@ -87,16 +116,13 @@ export function sessionStore(
         const [entry, left] = await Promise.all([sessions.get(id), sessions.ttl(id)]);
         return (entry && current(entry.value, left ?? 0)) as never;
       }),
-    set: (id, session, callback) =>
-      answer(callback, () => setUnlessExpired(sessions, id, session, leftMs(session))),
+    set: (id, session, callback) => answer(callback, () => save(id, session)),
     compareAndSet: (id, cookieId, session, callback) =>
-      answer(callback, () =>
-        replace(id, [cookieId], session).catch((error: KvsError) => {
-          // A conflict during a failover has an unknown outcome, and a second save does no harm.
-          if (error.code !== 'OUTCOME_UNKNOWN') throw error;
-          return replace(id, [cookieId, cookieIdOf(session, id)], session);
-        }),
-      ),
+      answer(callback, async () => {
+        const next = replacing(id, [cookieId], session);
+        const again = replacing(id, [cookieId, cookieIdOf(session, id)], session);
+        await update(id, session, next, again);
+      }),
     touch: (id, session, callback) =>
       answer(callback, async () => {
         const left = leftMs(session);
@@ -111,7 +137,20 @@ export function sessionStore(
     length: (callback) => answer(callback, () => sessions.count()),
     clear: (callback) => answer(callback, async () => void (await sessions.clear({ all: true }))),
   };
-  return Object.assign(Reflect.construct(base, []) as object, store);
+  const instance = Object.assign(Reflect.construct(base, []) as object, store);
+  // express-session turns the result of `get` into a `Session` with this method of its `Store`.
+  const inflate = Reflect.get(instance, 'createSession');
+  const createSession = (request: { sessionID: string }, stored: object): StoredSession => {
+    const session: StoredSession = inflate.call(instance, request, stored);
+    held.set(session, { id: request.sessionID, loaded: dataOf(session) });
+    return session;
+  };
+  return Object.assign(instance, inflate && { createSession });
+}
+
+/** Returns a session as JSON, without its cookie. */
+function dataOf(session: StoredSession): string {
+  return JSON.stringify({ ...session, cookie: undefined });
 }
 
 /**
@@ -126,6 +165,15 @@ function current(session: StoredSession, leftMs: number): StoredSession | null {
   if (leftMs - storedMs < TOUCH_MS) return storedMs > 0 ? session : null;
   const expires = new Date(Date.now() + leftMs).toISOString();
   return { ...session, cookie: { ...cookie, expires } };
+}
+
+/** The change throws `ENOENT` unless the stored session has one of `cookieIds`. */
+function replacing(id: string, cookieIds: unknown[], session: StoredSession): Change {
+  return (stored) => {
+    if (stored !== undefined && cookieIds.includes(cookieIdOf(stored, id))) return session;
+    const error = new Error('the session was destroyed or regenerated; nothing was saved');
+    throw Object.assign(error, { code: 'ENOENT' });
+  };
 }
 
 /** Returns the id that `regenerate` of `@fastify/session` changes, while the key stays. */

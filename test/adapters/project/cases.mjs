@@ -120,6 +120,46 @@ export const CASES = {
     assert.equal(await call(one, 'get', id), null);
   },
 
+  async 'a request that is in flight undoes no logout'({ express }) {
+    const [one, other] = express.map(({ store }) => store);
+    const [id, save] = [randomUUID(), (session) => call(session, 'save')];
+    await call(one, 'set', id, { ...lasting(HOUR_MS), user: 'ann' });
+    const [unchanged, changed] = await Promise.all(numbers(2).map(() => call(one, 'load', id)));
+    changed.cart = ['tea'];
+    const request = { sessionStore: one, headers: {} };
+    one.generate(request);
+    await save(request.session);
+    for (const session of [unchanged, changed, request.session]) {
+      await call(other, 'destroy', session.id);
+      await save(session);
+      assert.equal(await call(other, 'get', session.id), null);
+    }
+    // A session that the program writes itself belongs to no request.
+    const own = lasting(HOUR_MS);
+    for (const _ of numbers(2)) {
+      await call(one, 'set', id, own);
+      assert.notEqual(await call(other, 'get', id), null);
+      await call(other, 'destroy', id);
+    }
+  },
+
+  async 'resave writes the cookie, and the data only if they changed'({ express, keys }) {
+    const [id, [one, other]] = [randomUUID(), express.map(({ store }) => store)];
+    await call(one, 'set', id, { ...lasting(HOUR_MS), user: 'ann' });
+    const session = await call(one, 'load', id);
+    await call(other, 'set', id, { ...lasting(HOUR_MS), user: null });
+    session.cookie.maxAge = 2 * HOUR_MS;
+    await call(session, 'save');
+    const { user, cookie } = await call(other, 'get', id);
+    assert.equal(user, null);
+    assertLeft(cookie.originalMaxAge, 2 * HOUR_MS);
+    assertLeft(await keys.ttl(`session/${id}`), 2 * HOUR_MS);
+    for (session.user of ['bob', 'ann']) {
+      await call(session, 'save');
+      assert.equal((await call(other, 'get', id)).user, session.user);
+    }
+  },
+
   async 'a rolling session that is saved outlasts its first expiry'({ express, keys }) {
     const [get, [one, other]] = [browser(), express];
     const { body: id } = await get(one, '/login?user=ann');
