@@ -92,6 +92,16 @@ test('the recipes for Socket.IO, publish and subscribe, and OpenTelemetry run', 
   expect(output).toMatch(/# pass 3\n# fail 0\n/);
 });
 
+test('no recipe for a framework begins an empty store if STATE_DIR is not set', async () => {
+  const recipes = examplesIn('docs/frameworks.md').filter((code) => code.includes('open({'));
+  expect(recipes).toHaveLength(4);
+  for (const code of recipes) {
+    const end = code.includes('function store()') ? 'await store();' : '';
+    await writeFile(join(project, 'unset.mjs'), `${code}${end}process.exit();`);
+    await expect(node(project, ['unset.mjs'])).rejects.toThrow("code: 'INVALID'");
+  }
+});
+
 test('NestJS and Bull Board run their jobs on open(), without a Redis client', async () => {
   expect(await node(project, ['--test-reporter=tap', 'jobs.mjs'])).toMatch(/# pass 3\n# fail 0\n/);
 });

@@ -96,7 +96,8 @@ class Project {
       DO_NOT_TRACK: '1',
       npm_config_audit: 'false',
     };
-    const script = this.commands.get(commands) ?? commands;
+    // Development and production get one directory, so that they continue one count.
+    const script = this.commands.get(commands)?.replace(/^STATE_DIR=\S+ /, '') ?? commands;
     const child = spawn('bash', ['-ec', script], { cwd: this.directory, env, detached: true });
     for (const stream of [child.stdout, child.stderr]) {
       stream.on('data', (text) => (this.output = `${this.output}${text}`.slice(-8000)));
