@@ -11,7 +11,7 @@ import { afterTest, clientOf, newCluster, temporaryDirectory } from '../support.
 jest.setTimeout(900_000);
 
 const MiB = 1024 * 1024;
-/** The least `--min-free` that the documents allow. */
+/** The least `--min-free` with which the documents promise a start on a filled disk. */
 const OPTIONS = ['--min-free', '128MiB', '--memory', '64MiB'];
 const AT_ONCE = 200;
 /** Small values go into tables, and large ones into value files. */
