@@ -106,7 +106,7 @@ describe('usage', () => {
   });
 
   test('--version and --help end with 0; every command shows an example', async () => {
-    expect(await kvsClient(['--version'])).toMatchObject({ code: 0, stdout: '0.1.0\n' });
+    expect(await kvsClient(['--version'])).toMatchObject({ code: 0, stdout: '0.2.0\n' });
     for (const name of ['get', 'set', 'del', 'setr', 'import', 'export', 'status', 'members']) {
       const { code, stdout } = await kvsClient([name, '--help']);
       expect({ code, stdout }).toEqual({

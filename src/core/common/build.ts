@@ -7,7 +7,7 @@ export interface Build {
 }
 
 /** This build. docs/internals/versions.md has the rules for its numbers. */
-export const BUILD: Build = { name: '0.1.0', oldestProtocol: 1, newestProtocol: 1 };
+export const BUILD: Build = { name: '0.2.0', oldestProtocol: 1, newestProtocol: 2 };
 
 /** The protocol version of a view, a file or a server that states none. */
 export const FIRST_PROTOCOL = 1;

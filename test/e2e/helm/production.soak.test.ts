@@ -164,7 +164,7 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
     ['with the certificates that its notes ask for', 'secret'],
     ['without TLS', 'none'],
   ])('runs under another name, from a digest, %s', async (_, source) => {
-    const notes = await cluster.run(`podman push --digestfile ~/digest $IMAGE:0.1.0
+    const notes = await cluster.run(`podman push --digestfile ~/digest $IMAGE:0.2.0
       helm install shop deploy/helm/kvs -n ${source} --create-namespace --set tls.source=${source} \
         --set image.repository=$IMAGE,image.tag=unknown,image.digest=$(cat ~/digest) \
         --set servers.replicas=1,viewLeaders.replicas=1`);
@@ -179,15 +179,15 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
   // It comes last, because this build cannot read the view afterwards.
   test('is upgraded to a later protocol version (C1)', async () => {
     await cluster.startWriter('node4');
-    await cluster.run(`node test/e2e/upgrade/test-build.js ~/later 0.2.0 1 2
-      printf 'FROM %s\\nCOPY programs dist/programs\\n' $IMAGE:0.1.0 >~/later/dist/Containerfile
-      podman build -t $IMAGE:0.2.0 ~/later/dist
-      podman push $IMAGE:0.2.0`);
+    await cluster.run(`node test/e2e/upgrade/test-build.js ~/later 0.3.0 2 3
+      printf 'FROM %s\\nCOPY programs dist/programs\\n' $IMAGE:0.2.0 >~/later/dist/Containerfile
+      podman build -t $IMAGE:0.3.0 ~/later/dist
+      podman push $IMAGE:0.3.0`);
     const stops = await stopsDuring(() => cluster.follow('Upgrade'));
     expect(stops.map(([pod]) => pod)).toEqual(SERVERS.toReversed());
     await cluster.follow('Upgrade', 1);
     const status = JSON.parse(await cluster.run('kvs-admin upgrade status -o json'));
-    expect(status).toMatchObject({ state: 'current', protocol: 2, builds: ['0.2.0'] });
+    expect(status).toMatchObject({ state: 'current', protocol: 3, builds: ['0.3.0'] });
     await cluster.writesContinue();
     await cluster.expectAllWrites();
   });

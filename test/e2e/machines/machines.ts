@@ -96,13 +96,13 @@ export class Machines {
       .map(({ id }) => id);
   }
 
-  /** Gives the operator the package of version 0.2.0, which has a further protocol version. */
+  /** Gives the operator the package of version 0.3.0, which has a further protocol version. */
   async packLaterRelease(): Promise<void> {
-    await this.sandbox.run(`node "${ROOT}test/e2e/upgrade/test-build.js" ~/later 0.2.0 1 2
+    await this.sandbox.run(`node "${ROOT}test/e2e/upgrade/test-build.js" ~/later 0.3.0 2 3
       tar -xf kvsdb-server-*.tgz
       cp -r later/dist/programs package/dist
-      (cd package; npm pkg set version=0.2.0)`);
-    await this.on('admin', 'tar -czf kvsdb-server-0.2.0.tgz -C /mnt package');
+      (cd package; npm pkg set version=0.3.0)`);
+    await this.on('admin', 'tar -czf kvsdb-server-0.3.0.tgz -C /mnt package');
   }
 
   /** Starts the program of step 5. It writes the keys 1, 2, …, and exits at its first failure. */

@@ -42,7 +42,7 @@ describeInSandbox('minio')('production on machines', () => {
     await machines.follow('Upgrade');
     await machines.follow('Upgrade', 1);
     const status = JSON.parse(await machines.run('kvs-client upgrade status -o json'));
-    expect(status).toMatchObject({ state: 'current', protocol: 2, builds: ['0.2.0'] });
+    expect(status).toMatchObject({ state: 'current', protocol: 3, builds: ['0.3.0'] });
     await machines.expectAllWrites();
   });
 
