@@ -31,6 +31,8 @@ export type ProcessErrorCode =
   | 'NOTHING_TO_RECOVER'
   /** The directory contains other files. */
   | 'NOT_A_DATA_DIRECTORY'
+  /** The data has keys from a build without hash tags, and needs `kvs-server --migrate`. */
+  | 'NOT_MIGRATED'
   /** The store has grown into a cluster, or a part of its directory is missing. */
   | 'NOT_STANDALONE'
   /** A directory or a file cannot be read or written. */
