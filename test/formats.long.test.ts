@@ -12,7 +12,7 @@ import { localSink, localSource } from '../src/cli/backup/storage.js';
 import { NO_VIEW } from '../src/core/view/view.js';
 import { BlockWriter } from '../src/wire/backup-blocks.js';
 import { viewToWire } from '../src/wire/convert-view.js';
-import { FORMATS, type StoredKind } from '../src/core/common/formats.js';
+import { FORMATS, FORMER_DIRECTORY_FORMAT, type StoredKind } from '../src/core/common/formats.js';
 import { NO_RECORD } from '../src/core/election/record.js';
 import { ClassicLevel } from '../src/storage/leveldb.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../src/storage/storage.js';
@@ -91,16 +91,17 @@ function lineOf(reading: Promise<unknown>): Promise<string> {
 
 describe.each(Object.keys(KINDS) as StoredKind[])('a %s', (kind) => {
   const own = FORMATS[kind];
+  const known = kind === 'data directory' ? [FORMER_DIRECTORY_FORMAT, own] : [own];
 
-  test('in the format of this version is read', async () => {
-    const stored = await KINDS[kind](await temporaryDirectory(), own);
+  test.each(known)('in format %d is read', async (format) => {
+    const stored = await KINDS[kind](await temporaryDirectory(), format);
     expect(await lineOf(stored.read())).toBe('');
   });
 
-  test.each([own - 1, own + 1])('in format %d is refused and not changed', async (format) => {
+  test.each([known[0]! - 1, own + 1])('in format %d is refused and not changed', async (format) => {
     const stored = await KINDS[kind](await temporaryDirectory(), format);
     const before = await stored.bytes();
-    const found = `has ${kind} format ${format}, and this kvs reads only ${own}`;
+    const found = `has ${kind} format ${format}, and this kvs reads only ${known.join(' and ')}`;
     expect(await lineOf(stored.read())).toMatch(
       new RegExp(`^kvs: UNKNOWN_FORMAT: .+ ${found}; nothing was changed; .+ kvs that wrote it`),
     );

@@ -5,6 +5,7 @@ import { setFlagsFromString } from 'node:v8';
 import { InvalidArgumentError, Option, type OptionValues } from 'commander';
 
 import { WEIGHTS } from '../core/view-leader/registration.js';
+import type { Logger } from '../runtime/logger.js';
 import { ETCD_DEFAULTS } from '../server/etcd/settings.js';
 import type { RunningServer, ServerOptions } from '../server/server-process.js';
 import { parseUrl } from '../transport/address.js';
@@ -17,7 +18,7 @@ import {
   runDaemon,
 } from './daemon.js';
 import { DEV_ADDRESS, type DevSettings, devSettings, startDev } from './dev.js';
-import { CommandError, failureOf } from './exit-code.js';
+import { CommandError, Exit, failureOf } from './exit-code.js';
 import { groupHelp } from './help-groups.js';
 import { directoryInUse, recordLaunch } from './launch.js';
 import { addLocationOptions, locationOptions } from './location.js';
@@ -38,7 +39,7 @@ type Settings = Omit<ServerOptions, 'log'>;
 const HELP_GROUPS = {
   'Common options': '--dev --leader --data-dir --listen --advertise --http',
   Placement: '--zone --machine --weight',
-  'Memory and disk': '--memory --min-free --scrub-interval --if-damaged',
+  'Memory and disk': '--memory --min-free --scrub-interval --if-damaged --migrate',
   'Limits for clients': '--client-operations --client-bytes --client-connections',
   "etcd's API": '--etcd-listen --etcd-max-request --etcd-progress-interval --etcd-json-calls',
   ...DAEMON_HELP_GROUPS,
@@ -123,6 +124,13 @@ export function main(argv: string[]): Promise<number> {
         .default('auto'),
     )
     .addOption(
+      new Option(
+        '--migrate <directories...>',
+        'after NOT_MIGRATED: move the keys in the data directories of all servers of a stopped ' +
+          'cluster to the buckets of their hash tags, then exit',
+      ),
+    )
+    .addOption(
       setting(
         '--client-operations <number>',
         'operations/s for each client; a faster client is slowed down; 0: unlimited',
@@ -179,8 +187,9 @@ export function main(argv: string[]): Promise<number> {
   addLocationOptions(program);
   groupHelp(program, HELP_GROUPS);
   const launchOf = recordLaunch(program);
-  return runDaemon<Settings | DevSettings>(program, argv, {
+  return runDaemon<Settings | DevSettings | { migrate: string[] }>(program, argv, {
     settings: (options) => {
+      if (options['migrate'] !== undefined) return { migrate: options['migrate'] };
       const { listen, advertise, http, dataDir, scrubInterval } = options;
       const { weight: share, memory: memoryBytes = usualMemoryBytes() } = options;
       const common = {
@@ -223,6 +232,7 @@ export function main(argv: string[]): Promise<number> {
       return { leader, ...reachable, dataDir, ...common, ...security };
     },
     start: async (settings, log) => {
+      if ('migrate' in settings) return migrateAndExit(settings.migrate, log);
       const { externalHost } = await import('../transport/this-machine.js');
       const isChosen = !('listen' in settings || 'advertise' in settings);
       const host = externalHost(hostname());
@@ -244,6 +254,15 @@ async function startMember(options: ServerOptions): Promise<RunningServer> {
     const { launch } = options;
     throw launch && failureOf(error).code === 'IN_USE' ? directoryInUse(launch) : error;
   });
+}
+
+async function migrateAndExit(paths: readonly string[], log: Logger): Promise<never> {
+  const { loadEngine } = await import('../storage/leveldb.js');
+  const { migrate } = await import('../storage/migration/migrate.js');
+  await loadEngine((line) => log.warn(line));
+  await migrate(paths, (line) => log.info(line));
+  log.info('now start the servers');
+  process.exit(Exit.Done);
 }
 
 function limitOptions(options: OptionValues): Pick<Settings, 'clientLimits'> {

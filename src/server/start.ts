@@ -5,6 +5,7 @@ import { divideMemory } from '../core/common/cache-budget.js';
 import { ENGINE, setAside } from '../storage/data-directory.js';
 import { suspectTables } from '../storage/engine/table-scrub.js';
 import { loadEngine } from '../storage/leveldb.js';
+import { checkPlacement } from '../storage/migration/placement-check.js';
 import { isDamage, StorageError, toError, typedEngineError } from '../storage/storage-error.js';
 import { DamagedTable, openStorage, scaledSettings } from '../storage/storage.js';
 import { LEADER_PORT, parseAddresses } from '../transport/address.js';
@@ -89,6 +90,7 @@ async function start(options: ServerOptions): Promise<RunningServer> {
     );
   const process = new ServerProcess(options, leaders, storage, fail);
   try {
+    await checkPlacement(storage, (line) => options.log.info(line));
     return { ...(await process.start()), failed, stop: () => process.stop() };
   } catch (error) {
     await process.abandon();

@@ -12,7 +12,12 @@ import {
   FIRST_PROTOCOL,
   IncompatibleBuild,
 } from '../core/common/build.js';
-import { checkFormat, FORMATS, UnknownFormat } from '../core/common/formats.js';
+import {
+  checkFormat,
+  FORMATS,
+  FORMER_DIRECTORY_FORMAT,
+  UnknownFormat,
+} from '../core/common/formats.js';
 import { MAX_INCARNATION } from '../core/common/ids.js';
 import { checkReadable } from './engine/table-check.js';
 import { checkPlatform } from './log/files.js';
@@ -48,7 +53,16 @@ interface Versions {
   readonly newestProtocol: number;
 }
 
-type Stored = readonly [DirectoryIdentity, Versions];
+/**
+ * Whether each key is stored in the bucket of its hash tag.
+ * - unknown: a former build has opened the directory last, perhaps one without hash tags
+ * - checked: yes, and former builds may still open the directory
+ * - migrating: a migration has begun, and no build may serve the directory
+ * - final: yes, and former builds refuse the directory
+ */
+export type Placement = 'unknown' | 'checked' | 'migrating' | 'final';
+
+type Stored = readonly [DirectoryIdentity, Versions, Placement];
 
 /** Each start writes it. If it were named *.json, nodemon would restart the application. */
 const IDENTITY = 'identity';
@@ -71,6 +85,7 @@ export class DataDirectory {
     private readonly lock: DirectoryLock,
     private current: DirectoryIdentity,
     private versions: Versions,
+    private placed: Placement,
   ) {}
 
   /**
@@ -102,6 +117,15 @@ export class DataDirectory {
     return this.current;
   }
 
+  get placement(): Placement {
+    return this.placed;
+  }
+
+  /** Stores the placement durably. */
+  setPlacement(placement: Placement): void {
+    this.store(this.current, this.versions, placement);
+  }
+
   /** True if the view leader may believe that the server has a newer protocol version. */
   get hasGoneBack(): boolean {
     return this.versions.newestProtocol > BUILD.newestProtocol;
@@ -121,7 +145,8 @@ export class DataDirectory {
   useProtocol(protocol: number): void {
     if (protocol <= this.versions.protocol) return;
     checkNotNewer('the cluster', protocol);
-    this.store(this.current, { ...this.versions, protocol });
+    const placement = this.placed === 'checked' ? 'final' : this.placed;
+    this.store(this.current, { ...this.versions, protocol }, placement);
   }
 
   /** Releases the lock, so that other processes can open the directory. */
@@ -142,10 +167,14 @@ export class DataDirectory {
   }
 
   /** Blocks the process, because a new protocol version must be durable before the log has it. */
-  private store(identity: DirectoryIdentity, versions: Versions): void {
+  private store(identity: DirectoryIdentity, versions: Versions, placement = this.placed): void {
     const { id, clusterId, ordinal, incarnation } = identity;
     const { protocol, build, newestProtocol } = versions;
-    const head = { format: FORMATS['data directory'], protocol, build };
+    const isFormer = placement === 'unknown' || placement === 'checked';
+    const format = isFormer ? FORMER_DIRECTORY_FORMAT : FORMATS['data directory'];
+    // A former build drops `hash_tags` when it opens the directory, so the check is repeated.
+    const hashTags = placement === 'checked' || placement === 'final';
+    const head = { format, hash_tags: hashTags, protocol, build };
     const fields = { ...head, newest_protocol: newestProtocol, id, cluster_id: clusterId };
     const all = { ...fields, ordinal, incarnation };
     const text = JSON.stringify({ ...all, checksum: crc32(JSON.stringify(all)) }, null, 2);
@@ -155,6 +184,7 @@ export class DataDirectory {
     flushed(this.path, 'r');
     this.current = identity;
     this.versions = versions;
+    this.placed = placement;
   }
 }
 
@@ -226,7 +256,7 @@ async function read(path: string): Promise<Stored> {
   } catch (error) {
     if (systemCode(error) !== 'ENOENT') throw error;
     const identity = { id: randomUUID(), clusterId: '', ordinal: 0, incarnation: 0 };
-    return [identity, ownVersions(BUILD.oldestProtocol)];
+    return [identity, ownVersions(BUILD.oldestProtocol), 'checked'];
   }
   return parseIdentity(path, text);
 }
@@ -249,7 +279,12 @@ function parseIdentity(path: string, text: string): Stored {
     throw damagedIdentity(path, 'its field "cluster_id" is not a string');
   if (!isCount(ordinal)) throw damagedIdentity(path, 'its field "ordinal" is not a number');
   if (!isCount(incarnation)) throw damagedIdentity(path, 'its field "incarnation" is not a number');
-  return [{ id, clusterId, ordinal, incarnation }, versions];
+  return [{ id, clusterId, ordinal, incarnation }, versions, placementIn(fields)];
+}
+
+function placementIn({ format, hash_tags: hashTags }: Record<string, unknown>): Placement {
+  if (format === FORMER_DIRECTORY_FORMAT) return hashTags === true ? 'checked' : 'unknown';
+  return hashTags === true ? 'final' : 'migrating';
 }
 
 function versionsIn(path: string, fields: Record<string, unknown>): Versions {

@@ -225,7 +225,7 @@ export class Storage {
   private readonly reclaimer: Reclaimer;
 
   constructor(
-    private readonly directory: DataDirectory,
+    readonly directory: DataDirectory,
     private readonly guards: { mark: BatchMark; scrub: TableScrub; reserve: Reserve },
     private readonly log: Log,
     readonly store: Engine,
@@ -430,6 +430,21 @@ export class Storage {
     this.replayFrom = replayFrom;
     this.durable = included;
     await this.log.truncateBefore(replayFrom, this.bytesForLearners(view));
+  }
+
+  /**
+   * Stores `metas` and `view` as a checkpoint that needs no replay, and deletes the whole log, so
+   * that no other server can catch up from it. Only for a server that does not run.
+   */
+  async replaceLog(
+    metas: ReadonlyMap<PlaceId, ReplicaMeta | null>,
+    view: View | null,
+    unread: readonly Unread[],
+  ): Promise<void> {
+    const { end } = this.log;
+    await this.store.settled();
+    await this.store.checkpoint(metas, view, end, end, unread);
+    await this.log.discard();
   }
 
   /** Returns how much log is worth keeping for replicas of logs here that are out of sync (M1). */

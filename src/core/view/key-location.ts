@@ -22,6 +22,12 @@ export interface Pool {
 
 export type Spaces = Pick<View, 'parameters' | 'namespaces'>;
 
+/** The settings by which a key is hashed to a bucket. */
+export interface Hashing {
+  readonly bucketCount: number;
+  readonly policy: string;
+}
+
 /** A prime above any number of buckets, so its multiples visit all buckets before one repeats. */
 const STRIDE = 2_654_435_761;
 
@@ -48,15 +54,16 @@ export function hashedPart(key: Key): Key {
  * uses SHA-1, all others murmur3. Ordered namespaces take the buckets in turn, by their numbers. So
  * a replica can apply an entry before its view has the namespace.
  */
-export function bucketInPool(
-  key: Key,
-  { bucketCount, policy }: { readonly bucketCount: number; readonly policy: string },
-): BucketId {
+export function bucketInPool(key: Key, hashing: Hashing): BucketId {
+  const turn = namespaceOf(key) - FIRST_ORDERED;
+  if (turn >= 0) return (turn * STRIDE) % Math.max(1, hashing.bucketCount);
+  return bucketOfHashed(hashedPart(key), hashing);
+}
+
+/** Returns the bucket within a pool for these bytes as they are, whatever braces they have. */
+export function bucketOfHashed(hashed: Key, { bucketCount, policy }: Hashing): BucketId {
   // Before the first view `bucketCount` is 0, and any bucket will do.
   const count = Math.max(1, bucketCount);
-  const turn = namespaceOf(key) - FIRST_ORDERED;
-  if (turn >= 0) return (turn * STRIDE) % count;
-  const hashed = hashedPart(key);
   return policy === 'modulo' ? sha1Modulo(hashed, count) : murmur3(hashed) % count;
 }
 

@@ -43,7 +43,7 @@ import { deferralMs, loggedRows, mostLayerRows } from './restart-reads.js';
 import { RowLoader } from './row-loader.js';
 import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
-import { StoredRows } from './stored-rows.js';
+import { type StoredKey, StoredRows } from './stored-rows.js';
 import { Tallies, type Tally } from './tally.js';
 import type { Table } from './table-check.js';
 import { ValueFiles } from './value-files.js';
@@ -534,6 +534,12 @@ export class Engine implements StateStore {
       if (merge.isCut && deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
       if (page.passed !== undefined && (!merge.isCut || deletes >= MANY_DELETES)) return page;
     }
+  }
+
+  /** See `StoredRows.keys`. It includes the writes before the call. */
+  async *storedKeys(byte?: number): AsyncGenerator<StoredKey[]> {
+    await this.settled();
+    yield* this.stored.keys(byte);
   }
 
   /**

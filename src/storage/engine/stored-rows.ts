@@ -1,14 +1,18 @@
-import type { BucketId } from '../../core/common/ids.js';
+import type { BucketId, Key } from '../../core/common/ids.js';
 import type { RecordCounts } from '../../core/protocol/outbox.js';
 import { SPACE_BYTES } from '../../core/view/namespace.js';
 import type { Database, StoredCounts } from './open.js';
 import { BucketCounts, Counts } from './bucket-counts.js';
 import { ByteWriter } from '../codec/bytes.js';
 import {
+  ALL_RECORDS,
+  bucketOf,
   countsKey,
   countsRow,
+  editionOf,
   EDITIONS,
   encodeBytes,
+  keyOf,
   LOG_END_KEY,
   recordKeyOf,
   voidKey,
@@ -16,6 +20,7 @@ import {
 import { LARGE_BYTES } from './value-entries.js';
 import type { ValueFiles } from './value-files.js';
 import { RowBatch } from './row-batch.js';
+import { RowPages } from './row-pages.js';
 import type { Layer } from './layer.js';
 import { ClearedBuckets, type ClearingCallbacks } from './cleared-buckets.js';
 import { Pace, pauseInWriting } from './pace.js';
@@ -24,6 +29,14 @@ import type { RowMemory } from './row-memory.js';
 
 /** Rows that are encoded before the clock is read again. */
 const ROWS_AT_ONCE = 64;
+/** Limits of one page of `StoredRows.keys`. */
+const KEY_PAGE = { rows: 1024, bytes: 256 * 1024 } as const;
+
+/** The key of a record, and the bucket or causal store that its row names. */
+export interface StoredKey {
+  readonly bucket: BucketId;
+  readonly key: Key;
+}
 
 /** The rows of each bucket in the database, after the last batch. */
 export class StoredRows {
@@ -78,6 +91,24 @@ export class StoredRows {
   /** Returns the edition of the bucket's rows. Those of any other one must be ignored. */
   edition(bucket: BucketId): number {
     return this.counts.get(bucket)?.edition ?? 0;
+  }
+
+  /** Yields the keys of all buckets in pages. `byte`: skips most keys that do not contain it. */
+  async *keys(byte?: number): AsyncGenerator<StoredKey[]> {
+    const pages = new RowPages(this.database, {
+      ...ALL_RECORDS,
+      highWaterMarkBytes: KEY_PAGE.bytes,
+    });
+    try {
+      for (let rows; (rows = await pages.nextv(KEY_PAGE.rows)).length > 0;) {
+        yield rows
+          .filter(([key]) => byte === undefined || key.includes(byte))
+          .filter(([key]) => editionOf(key) === this.edition(bucketOf(key)))
+          .map(([key]) => ({ bucket: bucketOf(key), key: keyOf(key) }));
+      }
+    } finally {
+      await pages.close();
+    }
   }
 
   /** Returns the counts for a correction, which the next batch of the bucket stores. */

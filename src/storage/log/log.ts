@@ -301,6 +301,13 @@ export class Log {
     }
   }
 
+  /** Deletes all records. Positions continue. No write may be in progress. */
+  async discard(): Promise<void> {
+    if (this.last.base < this.end) this.segments.push(await this.preallocation.nextSegment(0));
+    this.save(true);
+    await this.truncateBefore(this.end);
+  }
+
   /** Makes everything appended durable, then closes the files. */
   async close(): Promise<void> {
     if (this.busy) await new Promise<void>((resolve) => this.onIdle.push(resolve));
