@@ -308,7 +308,9 @@ export class Attachment {
 
   private start(): OwnerLink {
     const { dataDir, logLevel } = this.order;
-    const child = spawnStore(this.order);
+    // After a takeover, users of the former version may still depend on the store.
+    const isTakeover = this.address !== '';
+    const child = spawnStore(isTakeover ? { ...this.order, upgrades: false } : this.order);
     const pipes = [child.stdout, child.stdin, child.stderr] as unknown as [Socket, Socket, Socket];
     const link = new OwnerLink(pipes[0], pipes[1], pipes);
     link.child = child;

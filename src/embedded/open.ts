@@ -98,7 +98,7 @@ export async function open(options: OpenOptions): Promise<EmbeddedClient> {
   const { openTimeoutMs = Math.max(timeoutMs, ANSWER_MS.attach) } = options;
   const dataDir = absolute(options.dataDir);
   warnIfWatched(dataDir);
-  const store = new Attachment({ dataDir, memoryBytes, logLevel }, openTimeoutMs);
+  const store = new Attachment({ dataDir, memoryBytes, logLevel, upgrades: true }, openTimeoutMs);
   const ended = new AbortController();
   store.onFailure = (failure) => ended.abort(failure);
   const attaching = store.attach(openTimeoutMs);

@@ -40,6 +40,8 @@ export interface StoreOrder {
   readonly dataDir: string;
   readonly memoryBytes: number;
   readonly logLevel: LogLevel;
+  /** See `StandaloneOptions.upgrades`. Default: false. */
+  readonly upgrades?: boolean;
 }
 
 /**

@@ -1,18 +1,21 @@
 import { resolve } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
+import { BUILD } from '../core/common/build.js';
 import { DEFAULT_BUCKETS } from '../core/common/limits.js';
-import type { View } from '../core/view/view.js';
+import { protocolOf, type View } from '../core/view/view.js';
 import type { RunningViewLeader, ViewLeaderOptions } from '../leader/leader-process.js';
 import { KvsError } from '../runtime/kvs-error.js';
+import type { Logger } from '../runtime/logger.js';
 import type { RunningServer, ServerOptions } from '../server/server-process.js';
 import { type DirectoryIdentity, readIdentity } from '../storage/data-directory.js';
 import { freeBytesAt } from '../storage/disk-space.js';
-import { toError } from '../storage/storage-error.js';
+import { systemCode, toError } from '../storage/storage-error.js';
 import { checkSpace } from './disk.js';
 import { type OwnerFence, LEADER, SERVER } from './fence.js';
 
 const POLL_MS = 2;
+const FINALIZE_MS = 5000;
 
 /** The defaults of `kvs-viewleader`, so that the cluster can grow, but with one replica. */
 export const LEADER_OPTIONS = {
@@ -42,6 +45,11 @@ export interface StandaloneOptions extends Omit<
 > {
   /** Allows addresses that other machines reach. */
   readonly insecure?: boolean;
+  /**
+   * False if a store of the former version must stay usable by that version. Otherwise it is
+   * migrated if necessary, and its upgrade is finalized. Default: true.
+   */
+  readonly upgrades?: boolean;
   /** The addresses to listen on. */
   readonly addresses: { readonly leader: string; readonly server: string };
 }
@@ -55,7 +63,7 @@ export async function startStandalone(
   options: StandaloneOptions,
   fence: OwnerFence,
 ): Promise<RunningServer & { readonly server: string }> {
-  const { addresses: listen, ...serverOptions } = options;
+  const { addresses: listen, upgrades = true, ...serverOptions } = options;
   const { dataDir: directory, zone, machine, log, insecure = false } = options;
   const started: { stop(): Promise<void> }[] = [];
   const stop = async (): Promise<void> => {
@@ -84,7 +92,7 @@ export async function startStandalone(
       log,
     });
     started.push(leader);
-    const server = await startServer({
+    const own = {
       ...serverOptions,
       dataDir: fence.pathOf(SERVER),
       checksLogPath: true,
@@ -92,12 +100,20 @@ export async function startStandalone(
       listen: listen.server,
       console: leader.openConsole,
       insecure,
+    };
+    const server = await startServer(own).catch(async (error: unknown) => {
+      if (!upgrades || systemCode(error) !== 'NOT_MIGRATED') throw error;
+      const { migrate } = await import('../storage/migration/migrate.js');
+      const { scaledSettings } = await import('../storage/storage.js');
+      await migrate([own.dataDir], (line) => log.warn(line), scaledSettings(own.diskScale ?? 1));
+      return startServer(own);
     });
     started.push(server);
     const failed = Promise.race([leader.failed, server.failed]).then((error) =>
       fence.explain(error),
     );
-    await untilServing(leader, identity.incarnation + 1, failed);
+    await untilServing(leader, identity.incarnation, failed);
+    if (upgrades) await finalize(leader, log);
     fence.check();
     const { http, id } = server;
     return { listen: leader.listen, server: server.listen, http, id, failed, stop };
@@ -123,7 +139,23 @@ function checkAlone(directory: string, view: View | null, server: DirectoryIdent
   );
 }
 
-/** Waits until the view has buckets, and the address of this start of the server. */
+/** Activates the newest protocol version. After a failure, the next start tries again. */
+async function finalize(leader: RunningViewLeader, log: Logger): Promise<void> {
+  if (protocolOf(leader.advance()) === BUILD.newestProtocol) return;
+  const { ViewSource } = await import('../client/view-source.js');
+  const source = new ViewSource(leader.listen, '', FINALIZE_MS);
+  try {
+    await source.commands.ask('finalizeUpgrade', {}, { hint: '' });
+    log.warn(`the store was upgraded to kvs ${BUILD.name}, and former versions cannot start it`);
+  } catch (error) {
+    // A store on a full disk must still open.
+    log.warn(`the upgrade of the store is not finalized yet: ${toError(error).message}`);
+  } finally {
+    source.close();
+  }
+}
+
+/** Waits until the view has buckets, and the address of a start after `incarnation`. */
 async function untilServing(
   leader: RunningViewLeader,
   incarnation: number,
@@ -132,7 +164,7 @@ async function untilServing(
   for (;;) {
     const { rows, members } = leader.advance();
     const isThere = Array.from(members.values()).some((member) => {
-      return member.givenUp === 0 && member.incarnation === incarnation;
+      return member.givenUp === 0 && member.incarnation > incarnation;
     });
     if (isThere && rows.length > 0) return;
     const error = await Promise.race([failed, pause(POLL_MS, null)]);

@@ -26,7 +26,8 @@ const IF_DAMAGED =
   'an embedded store has no replicas: restore a backup into a new directory; if you have none, ' +
   'run `kvs-server --dev --data-dir DIRECTORY --if-damaged salvage`, and back up what is left';
 
-const { dataDir, memoryBytes, logLevel } = JSON.parse(process.env[ORDER_VARIABLE]!) as StoreOrder;
+const order = JSON.parse(process.env[ORDER_VARIABLE]!) as StoreOrder;
+const { dataDir, memoryBytes, logLevel, upgrades = false } = order;
 const ownership = new Ownership();
 
 /** Reports the error to all users, which then do not take over, and exits. */
@@ -92,6 +93,7 @@ const options = {
   ...sizes,
   ...place,
   memoryBytes,
+  upgrades,
   leasesUseWallClock: true,
   log,
 };
