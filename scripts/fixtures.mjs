@@ -1,19 +1,38 @@
-// Writes test/fixtures/VERSION: what this build stores, and its .proto files. Later builds are
-// tested against them, so they are written for a release and not changed after it. Needs a build.
+// Writes test/fixtures/NAME: what a build stores, and its .proto files. Later builds are tested
+// against them, so an existing folder is never replaced. Needs a build.
+//
+//   node scripts/fixtures.mjs [--name NAME] [--servers N] [--build CHECKOUT] [--then CHECKOUT]
+//
+// --build: the built checkout that writes the data; default: this one.
+// --then: one that continues with the data after a crash.
 import { Buffer } from 'node:buffer';
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import process from 'node:process';
+import { parseArgs } from 'node:util';
 
-import { connect } from '../dist/client/index.js';
 import { BUILD } from '../dist/core/common/build.js';
 import { withClusters } from '../dist/tools/harness/temporary-clusters.js';
 
 const ROOT = resolve(import.meta.dirname, '..');
-const target = join(ROOT, 'test/fixtures', BUILD.name);
+const { values: given } = parseArgs({
+  options: {
+    name: { type: 'string', default: BUILD.name },
+    servers: { type: 'string', default: '1' },
+    build: { type: 'string', default: ROOT },
+    then: { type: 'string' },
+  },
+});
+const target = join(ROOT, 'test/fixtures', given.name);
+if (existsSync(target)) {
+  console.error(`${target} exists, and the fixtures of a release never change; raise the version`);
+  process.exit(1);
+}
 /** Nothing in the fixtures may expire. */
 const LONG_MS = 10 * 365 * 24 * 3_600_000;
+const SETTLE_MS = 180_000;
 const SETTINGS = {
   default: { kind: 'hashed' },
   hashed: { kind: 'hashed', ttlMs: LONG_MS, previous: true, maxBytes: 2 ** 30 },
@@ -22,12 +41,17 @@ const SETTINGS = {
 };
 const sha256 = (value) => createHash('sha256').update(value).digest('hex');
 const namespaces = Object.fromEntries(
-  Object.entries(SETTINGS).map(([name, settings]) => [name, { settings, values: {} }]),
+  Object.entries(SETTINGS).map(([name, settings]) => [
+    name,
+    { settings, values: {}, versions: {} },
+  ]),
 );
 
 async function set(client, name, key, value, options) {
   namespaces[name].values[key] = sha256(value);
-  return client.namespace(name).set(key, value, options);
+  const result = await client.namespace(name).set(key, value, options);
+  if (name !== 'causal') namespaces[name].versions[key] = result.version;
+  return result;
 }
 
 /** Writes small, empty and large values into each namespace, and deletes some. */
@@ -68,34 +92,93 @@ async function prepare(client) {
   };
 }
 
-rmSync(target, { recursive: true, force: true });
-mkdirSync(target, { recursive: true });
-await withClusters(async (create) => {
+/** Writes keys with braces. One of the engine is deleted in the log. */
+async function fillTagged(client, round) {
+  for (const name of Object.keys(SETTINGS)) {
+    const space = client.namespace(name);
+    for (const tag of ['a', 'b', 'c', 'user:1', 'user:2', 'user:3']) {
+      await set(client, name, `${round}/{${tag}}`, `${name} ${round} ${tag}`);
+      await set(client, name, `{${tag}}/overwritten`, round);
+    }
+    await set(client, name, `{large}${round}`, Buffer.alloc(5000, `${name} ${round} `));
+    await set(client, name, `{expires}${round}`, 'value', { ttlMs: LONG_MS });
+    for (const key of [`{"json":"${round}"}`, `{}{${round}}`, `{${round}`, `}${round}{`]) {
+      await set(client, name, key, key);
+    }
+    await set(client, name, `{deleted}${round}`, 'value');
+    if (round === 'engine') await set(client, name, '{deleted}later on', 'value');
+    for (const key of [`{deleted}${round}`, ...(round === 'log' ? ['{deleted}later on'] : [])]) {
+      await space.delete(key);
+      delete namespaces[name].values[key];
+      delete namespaces[name].versions[key];
+    }
+    if (name === 'causal') continue;
+    const writes = ['a', 'b', 'c'].map((tag) => ({ key: `{${tag}}${round}/setr`, value: tag }));
+    await space.setr(writes);
+    for (const { key, value } of writes) namespaces[name].values[key] = sha256(value);
+  }
+}
+
+async function startAll(cluster, daemons) {
+  for (const daemon of daemons) daemon.spawn(['--listen', daemon.lastPorts.listen]);
+  await Promise.all(daemons.map((daemon) => daemon.ready()));
+  await cluster.settled(cluster.servers.length, SETTLE_MS);
+}
+
+await withClusters(async (create, directory) => {
+  const [installed, folder] = ['installed', 'fixture'].map((name) => join(directory, name));
+  const servers = Number(given.servers);
+  const alone = servers === 1 ? ['--replicas', '1', '--min-in-sync', '1'] : [];
   const cluster = create({
-    leaderOptions: ['--machine', 'fixture', '--replicas', '1', '--min-in-sync', '1'],
+    bin: join(installed, 'bin'),
+    // A busy machine must not cause failovers. The option is not stored.
+    leaderOptions: ['--machine', 'fixture', '--down-after', '5s', ...alone],
     serverOptions: ['--machine', 'fixture'],
   });
-  await cluster.start(1);
-  const [server] = cluster.servers;
-  const client = await connect({ ...cluster.clientOptions, timeoutMs: 30_000 });
+  const install = (checkout) => {
+    rmSync(installed, { force: true });
+    symlinkSync(resolve(checkout), installed);
+    return import(resolve(checkout, 'dist/client/index.js'));
+  };
+  const connectWith = ({ connect }) => connect({ ...cluster.clientOptions, timeoutMs: 30_000 });
+  mkdirSync(folder);
+  const library = await install(given.build);
+  await cluster.start(servers);
+  await cluster.settled(servers, SETTLE_MS);
+  let client = await connectWith(library);
   const written = await prepare(client);
   // A clean stop moves the first round into the engine. The second one stays in the log.
   await fill(client, 'engine');
-  await server.stop();
-  server.spawn();
-  await server.ready();
+  await fillTagged(client, 'engine');
+  await Promise.all(cluster.servers.map((server) => server.stop()));
+  await startAll(cluster, cluster.servers);
   await fill(client, 'log');
+  // The replicas of the first server lack the last writes.
+  if (servers > 1) await cluster.servers[0].kill();
+  await fillTagged(client, 'log');
   await client.close();
-  const { code, stderr } = await cluster.client(['backup', join(target, 'backup.kvs')]);
-  if (code !== 0) throw new Error(stderr);
+  if (given.then === undefined) {
+    const backup = ['--leader', cluster.leaderAddress, 'backup', join(folder, 'backup.kvs')];
+    execFileSync(process.execPath, [join(installed, 'bin/kvs-client.js'), ...backup]);
+  } else {
+    await cluster.killAll();
+    const later = await install(given.then);
+    await startAll(cluster, cluster.daemons);
+    client = await connectWith(later);
+    await fillTagged(client, 'later');
+    await client.close();
+  }
   await cluster.killAll();
   const folders = cluster.daemons.map(({ name }) => `${name}/data`);
-  const options = ['--owner=0', '--group=0', '--numeric-owner', '-C', join(server.directory, '..')];
+  const options = ['--owner=0', '--group=0', '--numeric-owner', '--sparse', '--hole-detection=raw'];
   // The reserve does not compress, and a start makes it again.
-  options.push('--exclude=reserve');
-  execFileSync('tar', ['-czf', join(target, 'directories.tar.gz'), ...options, ...folders]);
-  const text = JSON.stringify({ ...written, namespaces }, null, 2);
-  writeFileSync(join(target, 'written.json'), `${text}\n`);
+  options.push('--exclude=reserve', '-C', join(cluster.leader.directory, '..'));
+  execFileSync('tar', ['-czf', join(folder, 'directories.tar.gz'), ...options, ...folders]);
+  const text = JSON.stringify({ servers, ...written, namespaces }, null, 2);
+  writeFileSync(join(folder, 'written.json'), `${text}\n`);
+  if (given.build === ROOT) {
+    const image = ['--exclude-source-info', '-o', join(folder, 'proto.binpb.gz')];
+    execFileSync(join(ROOT, 'node_modules/.bin/buf'), ['build', ...image], { cwd: ROOT });
+  }
+  cpSync(folder, target, { recursive: true });
 });
-const image = ['--exclude-source-info', '-o', join(target, 'proto.binpb.gz')];
-execFileSync(join(ROOT, 'node_modules/.bin/buf'), ['build', ...image], { cwd: ROOT });

@@ -1,72 +1,70 @@
-// This build reads what each release has stored (C1). `make fixtures` writes test/fixtures.
-import { createHash } from 'node:crypto';
-import { readdirSync, readFileSync } from 'node:fs';
+// This build reads what each release has stored (C1). migration.long.test.ts has the clusters.
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import process from 'node:process';
 import { gunzipSync } from 'node:zlib';
 
 import { fromBinary } from '@bufbuild/protobuf';
 import { FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt';
 import { describe, expect, jest, test } from '@jest/globals';
 
-import type { LeaseId } from '../../../src/client/index.js';
-import { internals } from '../../../src/client/internal.js';
-import type { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
-import { output } from '../../../src/tools/harness/spawned.js';
 import { ENUMS } from '../../../src/wire/gen/fields.js';
-import { clientOf, newCluster, startCluster, temporaryDirectory } from '../support.js';
+import { program, start } from '../embedded/support.js';
+import { clientOf, newCluster, startCluster } from '../support.js';
+import { expectContent, FIXTURES, refusalOf, sha256, unpack } from './fixtures.js';
 
 jest.setTimeout(120_000);
 
-const FIXTURES = fileURLToPath(new URL('../../fixtures', import.meta.url));
+/** The checksum of each folder. Users have such data, so a row never changes. */
+const FROZEN = {
+  '0.1.0': '35b5a5be3124ec9b877974648c7f808d',
+  '516481ae-1': '5be501fbb07822d214d31d944155501d',
+  '516481ae-3': '69f90c797de733df52cf5fcbfa58b918',
+  '516481ae-4': 'cf701d438c83ed18a715f0411b88bac3',
+  '516481ae-e6106958-1': '58276d914cc86ea0e71577b82c190a6d',
+  '516481ae-e6106958-4': 'f05cedc80af7d5602730bcd62e9f11c3',
+  'e6106958-1': 'fa4dea8d6f51d0241acdec54301538c9',
+  'e6106958-4': '85a70b6b0417957961c0b1f542d74ee4',
+};
 
-/** What scripts/fixtures.mjs has written. Values are given as their SHA-256. */
-interface Written {
-  readonly namespaces: Record<string, { settings: object; values: Record<string, string> }>;
-  readonly former: { key: string; revision: number; value: string };
-  readonly lease: { id: LeaseId; key: string };
-  readonly user: object;
-  readonly tokenId: string;
+function checksums(): Record<string, string> {
+  const all = readdirSync(FIXTURES).map((fixture) => {
+    const names = readdirSync(join(FIXTURES, fixture)).toSorted();
+    const files = names.map((name) => readFileSync(join(FIXTURES, fixture, name)));
+    return [fixture, sha256(Buffer.concat(files)).slice(0, 32)];
+  });
+  return Object.fromEntries(all);
 }
 
-async function expectContent(cluster: LocalCluster, written: Written): Promise<void> {
-  const { namespaces, former, lease, user, tokenId } = written;
-  const client = await clientOf(cluster);
-  const listed = await client.admin.namespaces.list();
-  expect(listed.map(({ name }) => name).toSorted()).toEqual(Object.keys(namespaces).toSorted());
-  for (const info of listed) {
-    const { settings, values } = namespaces[info.name]!;
-    expect(info).toMatchObject({ ...settings });
-    const found: Record<string, string> = {};
-    for await (const { key, value } of internals(client.namespace(info.name)).export()) {
-      found[String(key)] = createHash('sha256').update(value).digest('hex');
-    }
-    expect(found).toEqual(values);
-  }
-  const ordered = client.namespace('ordered', { kind: 'ordered' }).text();
-  expect((await ordered.get(former.key, { at: former.revision }))?.value).toBe(former.value);
-  const users = await client.admin.users.list();
-  const readable = users.map((one) => ({
-    ...one,
-    grants: one.grants.map((grant) => ({ ...grant, prefix: String(grant.prefix) })),
-  }));
-  expect(readable).toMatchObject([{ ...user, tokens: [{ id: tokenId }] }]);
-  await (await ordered.resumeLease(lease.id)).revoke();
-  expect(await ordered.get(lease.key)).toBeNull();
-  for (const { name } of listed) await client.namespace(name).set('new', 'value');
-}
+test('no released fixture changes, also not through `make fixtures`', async () => {
+  const script = join(FIXTURES, '../../scripts/fixtures.mjs');
+  expect(await start([process.execPath, script, '--name', '0.1.0']).ended).toMatchObject({
+    code: 1,
+  });
+  expect(checksums()).toEqual(FROZEN);
+});
 
-describe.each(readdirSync(FIXTURES))('from kvs %s', (release) => {
+test('a store without hash tags is refused, and is whole after the command that is named', async () => {
+  const { directory, paths } = await unpack('516481ae-1');
+  const [name, ...args] = await refusalOf(paths[0]!);
+  expect(await start(program(name!, ...args)).ended).toMatchObject({ code: 0 });
+  const cluster = newCluster(directory);
+  await cluster.start(1);
+  await expectContent(await clientOf(cluster), '516481ae-1');
+});
+
+const releases = readdirSync(FIXTURES).filter((one) =>
+  existsSync(join(FIXTURES, one, 'proto.binpb.gz')),
+);
+
+describe.each(releases)('from kvs %s', (release) => {
   const path = (name: string): string => join(FIXTURES, release, name);
-  const written = JSON.parse(readFileSync(path('written.json'), 'utf8')) as Written;
 
   test('the data directories are served', async () => {
-    const directory = temporaryDirectory();
-    await output('tar', ['-xzf', path('directories.tar.gz'), '-C', directory]);
-    const cluster = newCluster(directory);
+    const cluster = newCluster((await unpack(release)).directory);
     await cluster.start(1);
     await cluster.settled(1);
-    await expectContent(cluster, written);
+    await expectContent(await clientOf(cluster), release);
   });
 
   test('the backup is restored', async () => {
@@ -74,7 +72,7 @@ describe.each(readdirSync(FIXTURES))('from kvs %s', (release) => {
     expect(await cluster.client(['restore', path('backup.kvs'), '--with-users'])).toMatchObject({
       code: 0,
     });
-    await expectContent(cluster, written);
+    await expectContent(await clientOf(cluster), release, true);
   });
 
   test('clients can decode the view, because its enumerations have no further values', () => {
