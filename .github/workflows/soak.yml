@@ -44,6 +44,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # The part `upgrade` builds the former release.
+          fetch-depth: 0
       - name: Let git read the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v5

@@ -1,29 +1,23 @@
-// Makes the programs of a later release from dist, which has no switch for that. In such a build,
-// each file of protocol-2/ takes the place of the module with its name.
+// Makes the programs of a later release from dist, which has no switch for that. They differ only
+// in the version numbers that they state.
 //
 //   node test/e2e/upgrade/test-build.js DIRECTORY NAME OLDEST_PROTOCOL NEWEST_PROTOCOL
-import { cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
-import { basename, join, resolve } from 'node:path';
+import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
 import process from 'node:process';
 
 import { build } from 'esbuild';
 
 const ROOT = resolve(import.meta.dirname, '../../..');
-const CHANGES = join(import.meta.dirname, 'protocol-2');
 const [directory, name, oldest, newest] = process.argv.slice(2);
 const stated = { name, oldestProtocol: Number(oldest), newestProtocol: Number(newest) };
-const changed = readdirSync(CHANGES);
 
 const later = {
   name: 'later-release',
-  setup({ onLoad, onResolve }) {
+  setup({ onLoad }) {
     onLoad({ filter: /\/core\/common\/build\.js$/ }, ({ path }) => ({
       contents: `${readFileSync(path, 'utf8')}\nObject.assign(BUILD, ${JSON.stringify(stated)});`,
     }));
-    onResolve({ filter: /^\./ }, ({ path, resolveDir }) => {
-      const isReplaced = changed.includes(basename(path)) && resolveDir !== CHANGES;
-      return isReplaced ? { path: join(CHANGES, basename(path)) } : undefined;
-    });
   },
 };
 

@@ -1,4 +1,4 @@
-// Upgrades of real processes, between this build and test builds with later protocol versions (C1).
+// Upgrades of real processes, from the former release, which is built from the history (C1).
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -15,10 +15,10 @@ import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import type { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
 import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { output } from '../../../src/tools/harness/spawned.js';
+import { opened, ownerOf } from '../embedded/support.js';
 import { bytes, EtcdClient } from '../etcd/support.js';
 import {
   afterTest,
-  clientOf,
   OwnCluster,
   readyz,
   temporaryDirectory,
@@ -29,18 +29,31 @@ import { describeWith } from '../view-stores/shared.js';
 jest.setTimeout(480_000);
 
 const WAIT_MS = 60_000;
-const [OWN, NEXT, FAR] = [BUILD.name, '0.2.0-test', '0.3.0-test'];
-const COMPRESSES = 'received compressed entries';
+const [FORMER, OWN, FAR] = ['0.1.0', BUILD.name, '0.3.0-test'];
+const FORMER_COMMIT = 'e6106958';
+const BUILD_MS = 1_200_000;
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url));
 let builds: string;
+let formerLibrary: typeof import('../../../src/client/index.js');
+let formerServer: typeof import('../../../src/embedded/index.js');
 
 beforeAll(async () => {
   builds = mkdtempSync(join(tmpdir(), 'kvs-builds-'));
   symlinkSync(here('../../..'), join(builds, OWN));
-  await output(process.execPath, [here('test-build.js'), join(builds, NEXT), NEXT, '1', '2']);
+  const former = (await output(here('build-commit.sh'), [FORMER_COMMIT])).trim();
+  symlinkSync(former, join(builds, FORMER));
+  formerLibrary = await import(join(former, 'dist/client/index.js'));
+  formerServer = await import(join(former, 'dist/embedded/index.js'));
   await output(process.execPath, [here('test-build.js'), join(builds, FAR), FAR, '2', '3']);
-});
+}, BUILD_MS);
 afterAll(() => rmSync(builds, { recursive: true, force: true }));
+
+/** Returns a client of the former release's library. */
+async function formerClientOf({ leaderAddress: addresses }: LocalCluster): Promise<KvsClient> {
+  const client = await formerLibrary.connect({ addresses, timeoutMs: THROUGH_FAULTS_MS });
+  afterTest(() => client.close({ timeoutMs: 0 }));
+  return client;
+}
 
 /** A cluster whose processes start with the build that is installed. */
 class Installation {
@@ -138,7 +151,7 @@ class Load {
     await this.watch(hashed, 'hashed/');
     await this.watch(ordered, 'ordered/');
     for (const [name, space] of Object.entries({ hashed, ordered, causal })) {
-      for (const key of [`${name}/1`, `${name}/2`]) {
+      for (const key of [`${name}/1`, `${name}/{2}`]) {
         this.count(key, async (value) => {
           await space.set(key, value);
           expect((await space.get(key))?.value).toBe(value);
@@ -165,7 +178,7 @@ class Load {
   async stop(): Promise<void> {
     this.isStopped = true;
     await Promise.all(this.writers);
-    const watched = ['hashed/1', 'hashed/2', 'hashed/a', 'ordered/1', 'ordered/2'];
+    const watched = ['hashed/1', 'hashed/{2}', 'hashed/a', 'ordered/1', 'ordered/{2}'];
     await waitFor('the watches', WAIT_MS, () => {
       if (this.failures.length > 0) throw this.failures[0];
       return watched.every((key) => this.counts.get(`watch ${key}`) === this.counts.get(key));
@@ -202,12 +215,12 @@ class Load {
 
 test('a cluster under load is upgraded, goes back, is upgraded again and finalized', async () => {
   const auditLog = join(temporaryDirectory(), 'audit');
-  const site = new Installation(OWN, ['--audit-log', auditLog]);
+  const site = new Installation(FORMER, ['--audit-log', auditLog]);
   const { cluster } = site;
   await cluster.start(3);
   await cluster.settled(3);
   const { leader, servers } = cluster;
-  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  const client = await formerClientOf(cluster);
   const load = new Load();
   const lock = await load.start(client);
   let etcdWrites = 0;
@@ -224,42 +237,41 @@ test('a cluster under load is upgraded, goes back, is upgraded again and finaliz
     }
   };
   const upgrade = async () => (await cluster.status()).upgrade;
-  const compressing = (): Daemon[] => servers.filter((one) => logOf(one).includes(COMPRESSES));
   expect(await site.run('upgrade', 'finalize')).toContain('nothing changes');
 
-  await roll(servers, NEXT);
-  expect(await site.run('members', '-o', 'wide')).toMatch(new RegExp(`BUILD\n(.* ${NEXT}\n){3}`));
+  await roll(servers, OWN);
+  expect(await site.run('members', '-o', 'wide')).toMatch(new RegExp(`BUILD\n(.* ${OWN}\n){3}`));
   expect(await site.run('status')).toContain(
-    `${OWN} and ${NEXT}, protocol version 1; the processes run different kvs versions`,
+    `${FORMER} and ${OWN}, protocol version 1; the processes run different kvs versions`,
   );
   expect(await cluster.client(['upgrade', 'finalize'])).toMatchObject({
     code: 1,
-    stderr: expect.stringMatching(`UPGRADE_INCOMPLETE: .* view leader at \\S+ has kvs ${OWN}`),
+    stderr: expect.stringMatching(`UPGRADE_INCOMPLETE: .* view leader at \\S+ has kvs ${FORMER}`),
   });
-  await roll([leader], NEXT);
+  await roll([leader], OWN);
   expect(await site.run('status')).toContain('the upgrade is not finalized');
 
-  await roll([...servers, leader], OWN);
-  expect(await upgrade()).toMatchObject({ state: 'current', protocol: 1, builds: [OWN] });
+  await roll([...servers, leader], FORMER);
+  expect(await upgrade()).toMatchObject({ state: 'current', protocol: 1, builds: [FORMER] });
 
-  await roll([leader, ...servers], NEXT);
+  await roll([leader, ...servers], OWN);
   expect(JSON.parse(await site.run('upgrade', 'status', '-o', 'json'))).toMatchObject({
     state: 'unfinalized',
     protocol: 1,
     newest_protocol: 2,
-    processes: Array.from({ length: 4 }, () => ({ build: NEXT })),
+    processes: Array.from({ length: 4 }, () => ({ build: OWN })),
   });
-  expect(compressing()).toEqual([]);
   expect(await site.run('upgrade', 'finalize')).toContain('protocol version 2 is active');
-  expect(await upgrade()).toMatchObject({ state: 'current', protocol: 2, builds: [NEXT] });
+  expect(await upgrade()).toMatchObject({ state: 'current', protocol: 2, builds: [OWN] });
   await load.continues();
-  await waitFor('both secondaries to get the new form', WAIT_MS, () => compressing().length >= 2);
 
   for (const daemon of [servers[0]!, leader]) {
-    expect(await site.refusal(daemon, OWN)).toMatch(
-      new RegExp(`INCOMPATIBLE_BUILD: .* by kvs ${NEXT}, has protocol version 2, but .*kvs ${OWN}`),
+    expect(await site.refusal(daemon, FORMER)).toMatch(
+      new RegExp(
+        `INCOMPATIBLE_BUILD: .* by kvs ${OWN}, has protocol version 2, but .*kvs ${FORMER}`,
+      ),
     );
-    await roll([daemon], NEXT);
+    await roll([daemon], OWN);
   }
   await load.stop();
   expect(lock.held).toBe(true);
@@ -268,75 +280,93 @@ test('a cluster under load is upgraded, goes back, is upgraded again and finaliz
 });
 
 test('builds that are too far apart refuse each other by name, and change nothing', async () => {
-  const site = new Installation(OWN);
+  const site = new Installation(FORMER);
   const { cluster } = site;
   await cluster.start(1);
   await cluster.settled(1);
   const [leader, server] = [cluster.leader, cluster.servers[0]!];
-  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  const client = await formerClientOf(cluster);
   await client.set('key', 'kept');
   const [oldBackup, newBackup] = ['old', 'new'].map((name) => join(site.directory, name));
   await site.run('backup', oldBackup!);
   const refused = (...names: string[]): RegExp =>
     new RegExp(`INCOMPATIBLE_BUILD: .*${names.join('.*')}.*; nothing was changed; \\w`);
 
-  expect(site.runAs(NEXT, 'get', 'key')).toMatch(/^0 kept/);
-  expect(site.runAs(FAR, 'set', 'key', 'lost')).toMatch(refused(FAR, OWN));
-  expect(site.runAs(FAR, '--server', server.listen, 'get', 'key')).toMatch(refused(FAR, OWN));
+  expect(site.runAs(OWN, 'get', 'key')).toMatch(/^0 kept/);
+  expect(site.runAs(FAR, 'set', 'key', 'lost')).toMatch(refused(FAR, FORMER));
+  expect(site.runAs(FAR, '--server', server.listen, 'get', 'key')).toMatch(refused(FAR, FORMER));
   site.install(FAR);
   const joining = cluster.spawnServer();
   await joining.kill();
-  expect(await site.refusal(joining, FAR)).toMatch(refused(FAR, OWN));
+  expect(await site.refusal(joining, FAR)).toMatch(refused(FAR, FORMER));
   await server.stop();
   const files = filesOf(server);
-  expect(await site.refusal(server, FAR)).toMatch(refused(OWN, FAR));
+  expect(await site.refusal(server, FAR)).toMatch(refused(FORMER, FAR));
   expect(filesOf(server)).toEqual(files);
-  expect(await site.refusal(leader, FAR)).toMatch(refused(OWN, FAR));
+  expect(await site.refusal(leader, FAR)).toMatch(refused(FORMER, FAR));
 
   // The server is down while the upgrade is finalized, so its directory does not show that.
-  for (const daemon of [leader, server]) await site.restart(daemon, NEXT);
-  expect(site.runAs(FAR, 'get', 'key')).toMatch(refused(NEXT, FAR));
+  for (const daemon of [leader, server]) await site.restart(daemon, OWN);
+  expect(site.runAs(FAR, 'get', 'key')).toMatch(refused(OWN, FAR));
   await server.stop();
   await site.run('call', 'LeaderService/FinalizeUpgrade', '{}');
   const starts = (): number => logOf(server).split('serving as server').length;
   const before = starts();
-  expect(await site.refusal(server, OWN)).toMatch(refused(NEXT, OWN));
+  expect(await site.refusal(server, FORMER)).toMatch(refused(OWN, FORMER));
   expect(starts()).toBe(before);
-  await site.restart(server, NEXT);
+  await site.restart(server, OWN);
 
   // A former client still works, but would not see all that a backup must have.
   expect(String((await client.get('key'))?.value)).toBe('kept');
-  expect(site.runAs(OWN, 'backup', newBackup!)).toMatch(refused('version 2', OWN));
-  expect(site.runAs(NEXT, 'backup', newBackup!)).toMatch(/^0 /);
-  expect(site.runAs(OWN, 'backup', 'verify', newBackup!)).toMatch(refused(NEXT, OWN));
-  expect(site.runAs(NEXT, 'restore', oldBackup!, '--existing', 'replace')).toMatch(/^0 /);
-  const former = new Installation(OWN);
+  expect(site.runAs(FORMER, 'backup', newBackup!)).toMatch(refused('version 2', FORMER));
+  expect(site.runAs(OWN, 'backup', newBackup!)).toMatch(/^0 /);
+  expect(site.runAs(FORMER, 'backup', 'verify', newBackup!)).toMatch(refused(OWN, FORMER));
+  expect(site.runAs(OWN, 'restore', oldBackup!, '--existing', 'replace')).toMatch(/^0 /);
+  const former = new Installation(FORMER);
   await former.cluster.start(1);
-  expect(former.runAs(NEXT, 'restore', newBackup!)).toMatch(
-    refused(NEXT, 'the cluster uses version 1'),
+  expect(former.runAs(OWN, 'restore', newBackup!)).toMatch(
+    refused(OWN, 'the cluster uses version 1'),
   );
 
   for (const daemon of [server, leader]) await site.restart(daemon, FAR);
   await expect(client.get('key')).rejects.toMatchObject({
     code: 'INCOMPATIBLE_BUILD',
-    message: expect.stringMatching(`${OWN}.*${FAR}`),
+    message: expect.stringMatching(`${FORMER}.*${FAR}`),
     retryable: false,
   });
-  expect(site.runAs(OWN, 'status')).toMatch(refused(OWN, FAR));
+  expect(site.runAs(FORMER, 'status')).toMatch(refused(FORMER, FAR));
   expect(site.runAs(FAR, 'get', 'key')).toMatch(/^0 kept/);
 });
 
-test('a new cluster begins with the newest protocol version of its view leader', async () => {
-  const site = new Installation(NEXT);
-  await site.cluster.start(1);
-  expect((await site.cluster.status()).upgrade).toMatchObject({ state: 'current', protocol: 2 });
+test('applications of both versions share an embedded store, until this one starts it', async () => {
+  const dataDir = temporaryDirectory();
+  const options = { dataDir, timeoutMs: THROUGH_FAULTS_MS };
+  const openFormer = async (): Promise<KvsClient> => {
+    const kvs = await formerServer.open(options);
+    afterTest(() => kvs.close());
+    return kvs;
+  };
+  const [first, later] = [await openFormer(), await opened(dataDir)];
+  await first.set('{tag}key', 'kept');
+  // Either application takes over, and the former version can still start the store.
+  process.kill(ownerOf(dataDir), 'SIGKILL');
+  for (const kvs of [later, first]) await kvs.add('count');
+  for (const kvs of [later, first]) await kvs.close();
+  await (await openFormer()).close();
+
+  const owner = await opened(dataDir);
+  const guest = await openFormer();
+  expect((await guest.text().get('{tag}key'))?.value).toBe('kept');
+  for (const kvs of [guest, owner]) await kvs.close();
+  await expect(openFormer()).rejects.toMatchObject({ code: 'INCOMPATIBLE_BUILD' });
+  expect((await (await opened(dataDir)).text().get('count'))?.value).toBe('2');
 });
 
 describeWith('etcd')('with standbys', () => {
   test('an upgrade is finalized only when they have the version, too', async () => {
     const etcd = await EtcdCluster.start({ directory: temporaryDirectory(), members: 1 });
     afterTest(() => etcd.stop());
-    const site = new Installation(OWN, ['--view-store', etcd.url()], 2);
+    const site = new Installation(FORMER, ['--view-store', etcd.url()], 2);
     const { cluster } = site;
     await cluster.start(1);
     await cluster.settled(1);
@@ -347,18 +377,18 @@ describeWith('etcd')('with standbys', () => {
         const known = leaders.filter(({ build }) => build !== undefined);
         return upgrade?.state === state && known.length === 2;
       });
-    for (const daemon of [cluster.servers[0]!, second]) await site.restart(daemon, NEXT);
+    for (const daemon of [cluster.servers[0]!, second]) await site.restart(daemon, OWN);
     await first.stop();
     expect(await cluster.activeLeader()).toBe(second);
-    await site.restart(first, OWN);
+    await site.restart(first, FORMER);
     await hasBuilds('mixed');
-    expect(await site.run('leader', 'list')).toMatch(new RegExp(`standby .* ${OWN}\n`));
+    expect(await site.run('leader', 'list')).toMatch(new RegExp(`standby .* ${FORMER}\n`));
     const { stderr } = await cluster.client(['upgrade', 'finalize']);
-    expect(stderr).toContain(`the view leader at ${first.listen} has kvs ${OWN}`);
+    expect(stderr).toContain(`the view leader at ${first.listen} has kvs ${FORMER}`);
 
-    await site.restart(first, NEXT);
+    await site.restart(first, OWN);
     await hasBuilds('unfinalized');
     await site.run('upgrade', 'finalize');
-    expect(await site.refusal(first, OWN)).toMatch(new RegExp(`INCOMPATIBLE_BUILD: .*${NEXT}`));
+    expect(await site.refusal(first, FORMER)).toMatch(new RegExp(`INCOMPATIBLE_BUILD: .*${OWN}`));
   });
 });
