@@ -76,6 +76,8 @@ export interface RunningViewLeader {
   readonly id: string;
   /** Does what is due now instead of at the next tick. Returns the newest durable view. */
   advance(): View;
+  /** Like `upgrade finalize`. Only for the active view leader. */
+  finalize(): ReturnType<LeaderDriver['finalizeUpgrade']>;
   stop(): Promise<void>;
   readonly failed: Promise<Error>;
 }
@@ -276,6 +278,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
         gate.elected!.tick();
         return gate.view;
       },
+      finalize: () => gate.driver!.finalizeUpgrade(() => roles.list().leaders),
       stop: async () => {
         disk?.stop();
         statusLog.stop();
