@@ -15,7 +15,6 @@ import { checkSpace } from './disk.js';
 import { type OwnerFence, LEADER, SERVER } from './fence.js';
 
 const POLL_MS = 2;
-const FINALIZE_MS = 5000;
 
 /** The defaults of `kvs-viewleader`, so that the cluster can grow, but with one replica. */
 export const LEADER_OPTIONS = {
@@ -113,7 +112,8 @@ export async function startStandalone(
       fence.explain(error),
     );
     await untilServing(leader, identity.incarnation, failed);
-    if (upgrades) await finalize(leader, log);
+    const failure = upgrades && (await Promise.race([failed, finalize(leader, log)]));
+    if (failure) throw failure;
     fence.check();
     const { http, id } = server;
     return { listen: leader.listen, server: server.listen, http, id, failed, stop };
@@ -139,20 +139,12 @@ function checkAlone(directory: string, view: View | null, server: DirectoryIdent
   );
 }
 
-/** Activates the newest protocol version. After a failure, the next start tries again. */
+/** Activates the newest protocol version. If a full disk prevents that, the next start tries again. */
 async function finalize(leader: RunningViewLeader, log: Logger): Promise<void> {
   if (protocolOf(leader.advance()) === BUILD.newestProtocol) return;
-  const { ViewSource } = await import('../client/view-source.js');
-  const source = new ViewSource(leader.listen, '', FINALIZE_MS);
-  try {
-    await source.commands.ask('finalizeUpgrade', {}, { hint: '' });
-    log.warn(`the store was upgraded to kvs ${BUILD.name}, and former versions cannot start it`);
-  } catch (error) {
-    // A store on a full disk must still open.
-    log.warn(`the upgrade of the store is not finalized yet: ${toError(error).message}`);
-  } finally {
-    source.close();
-  }
+  const answer = await leader.finalize();
+  if (answer.ok) log.warn(`the store now needs kvs ${BUILD.name}; former versions cannot start it`);
+  else log.warn(`the upgrade of the store is not finalized yet: ${answer.message}`);
 }
 
 /** Waits until the view has buckets, and the address of a start after `incarnation`. */
