@@ -106,7 +106,7 @@ export class FormerReplay {
       this.hashing = record.view.parameters;
       this.noteRows(record.view.logs.values());
     } else if (record.type === 'viewDelta') this.noteRows(record.delta.rows);
-    else if (record.type === 'entries') this.buckets = bucketsOf.get(record.log) ?? [];
+    else if ('log' in record) this.buckets = bucketsOf.get(record.log) ?? [];
     else if (record.type === 'regrouped') {
       const buckets = record.former.flatMap((log) => bucketsOf.get(log) ?? []);
       this.buckets = buckets.toSorted((left, right) => left - right);
