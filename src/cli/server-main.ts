@@ -4,6 +4,7 @@ import { setFlagsFromString } from 'node:v8';
 
 import { InvalidArgumentError, Option, type OptionValues } from 'commander';
 
+import { commandText } from '../core/common/advice.js';
 import { WEIGHTS } from '../core/view-leader/registration.js';
 import type { Logger } from '../runtime/logger.js';
 import { ETCD_DEFAULTS } from '../server/etcd/settings.js';
@@ -35,11 +36,13 @@ const MEMORY_SHARE = 1 / 8;
 const HEAP_GROWTH = '--heap-growing-percent=300';
 
 type Settings = Omit<ServerOptions, 'log'>;
+/** Work on the directories of stopped servers. */
+type Task = { migrate: string[] } | { extract: string; dataDir: string };
 
 const HELP_GROUPS = {
   'Common options': '--dev --leader --data-dir --listen --advertise --http',
   Placement: '--zone --machine --weight',
-  'Memory and disk': '--memory --min-free --scrub-interval --if-damaged --migrate',
+  'Memory and disk': '--memory --min-free --scrub-interval --if-damaged --migrate --extract',
   'Limits for clients': '--client-operations --client-bytes --client-connections',
   "etcd's API": '--etcd-listen --etcd-max-request --etcd-progress-interval --etcd-json-calls',
   ...DAEMON_HELP_GROUPS,
@@ -130,6 +133,11 @@ export function main(argv: string[]): Promise<number> {
           'cluster to the buckets of their hash tags, then exit',
       ),
     )
+    .option(
+      '--extract <directory>',
+      'copy the data of this stopped server into a new embedded store, then exit; ' +
+        '`kvs-client --data-dir` reads it',
+    )
     .addOption(
       setting(
         '--client-operations <number>',
@@ -187,9 +195,11 @@ export function main(argv: string[]): Promise<number> {
   addLocationOptions(program);
   groupHelp(program, HELP_GROUPS);
   const launchOf = recordLaunch(program);
-  return runDaemon<Settings | DevSettings | { migrate: string[] }>(program, argv, {
+  return runDaemon<Settings | DevSettings | Task>(program, argv, {
     settings: (options) => {
-      if (options['migrate'] !== undefined) return { migrate: options['migrate'] };
+      const { migrate, extract } = options;
+      if (migrate !== undefined) return { migrate };
+      if (extract !== undefined) return { extract, dataDir: options['dataDir'] };
       const { listen, advertise, http, dataDir, scrubInterval } = options;
       const { weight: share, memory: memoryBytes = usualMemoryBytes() } = options;
       const common = {
@@ -232,7 +242,7 @@ export function main(argv: string[]): Promise<number> {
       return { leader, ...reachable, dataDir, ...common, ...security };
     },
     start: async (settings, log) => {
-      if ('migrate' in settings) return migrateAndExit(settings.migrate, log);
+      if ('migrate' in settings || 'extract' in settings) return runAndExit(settings, log);
       const { externalHost } = await import('../transport/this-machine.js');
       const isChosen = !('listen' in settings || 'advertise' in settings);
       const host = externalHost(hostname());
@@ -256,12 +266,18 @@ async function startMember(options: ServerOptions): Promise<RunningServer> {
   });
 }
 
-async function migrateAndExit(paths: readonly string[], log: Logger): Promise<never> {
+async function runAndExit(task: Task, log: Logger): Promise<never> {
   const { loadEngine } = await import('../storage/leveldb.js');
-  const { migrate } = await import('../storage/migration/migrate.js');
   await loadEngine((line) => log.warn(line));
-  await migrate(paths, (line) => log.info(line));
-  log.info('now start the servers');
+  if ('migrate' in task) {
+    const { migrate } = await import('../storage/migration/migrate.js');
+    await migrate(task.migrate, (line) => log.info(line));
+    log.info('now start the servers');
+  } else {
+    const { extract } = await import('../embedded/extract.js');
+    log.info(await extract(task.dataDir, task.extract));
+    log.info(`read them: ${commandText('kvs-client --data-dir', task.extract, 'scan')}`);
+  }
   process.exit(Exit.Done);
 }
 

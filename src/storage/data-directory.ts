@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { closeSync, existsSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs';
-import { access, constants, mkdir, mkdtemp, readFile, readdir } from 'node:fs/promises';
+import { access, constants, cp, mkdir, mkdtemp, readFile, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import process from 'node:process';
 import { crc32 } from 'node:zlib';
@@ -192,19 +192,31 @@ export class DataDirectory {
  * Moves the data of a server into a new directory within `path`, and returns that. The next start
  * is that of a new server. If it is interrupted, that start is refused as DAMAGED.
  */
-export async function setAside(path: string): Promise<string> {
+export function setAside(path: string): Promise<string> {
+  return withData(path, async (names) => {
+    const aside = await mkdtemp(join(path, ASIDE));
+    for (const name of names) {
+      renameSync(join(path, name), join(aside, name));
+      for (const directory of [aside, path]) flushed(directory, 'r');
+    }
+    return aside;
+  });
+}
+
+/** Copies the data of a server that does not run into the directory `target`. */
+export function copyData(path: string, target: string): Promise<void> {
+  const options = { recursive: true, dereference: true, mode: constants.COPYFILE_FICLONE };
+  return withData(path, async (names) => {
+    for (const name of names) await cp(join(path, name), join(target, name), options);
+  });
+}
+
+/** Locks the directory, and calls `work` with the names of its data. */
+async function withData<T>(path: string, work: (names: string[]) => Promise<T>): Promise<T> {
   try {
     const lock = await takeLock(join(path, LOCK), path);
-    try {
-      const aside = await mkdtemp(join(path, ASIDE));
-      for (const name of DATA.filter((one) => existsSync(join(path, one)))) {
-        renameSync(join(path, name), join(aside, name));
-        for (const directory of [aside, path]) flushed(directory, 'r');
-      }
-      return aside;
-    } finally {
-      await lock.close();
-    }
+    const names = DATA.filter((one) => existsSync(join(path, one)));
+    return await work(names).finally(() => lock.close());
   } catch (error) {
     throw explained(path, error);
   }

@@ -3,7 +3,10 @@
  * number, and a new protocol version: see docs/internals/versions.md.
  */
 export const FORMATS = {
-  /** In the file `identity`. It also covers the rows of the state engine, and each key's bucket. */
+  /**
+   * In the file `identity`. It also covers the rows of the state engine, and each key's bucket.
+   * From 21 on, the log may have the record `committed`.
+   */
   'data directory': 21,
   /** In the header of each segment. It also covers the records, entries and views in the log. */
   log: 4,

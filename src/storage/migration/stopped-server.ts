@@ -66,8 +66,8 @@ export class StoppedServer {
   }
 
   /** Makes the records durable, then the state, and deletes the write-ahead log. */
-  async save(): Promise<void> {
-    const { view, logs, causal, unread } = this.state;
+  async save(view = this.state.view): Promise<void> {
+    const { logs, causal, unread } = this.state;
     const metas = new Map<PlaceId, ReplicaMeta | null>(this.places.map((place) => [place, null]));
     for (const [log, state] of logs) metas.set(log, state.meta());
     for (const [id, bucket] of causal.buckets) {

@@ -134,6 +134,29 @@ test('status warns of a server whose clock differs, until it is set', async () =
   await waitFor('its end', 60_000, async () => !/clock .* ahead of/.test(await status()));
 });
 
+test('one wrong clock ends no value and no history, and gives no wrong deadline', async () => {
+  const { cluster, shift } = await shiftedCluster(3);
+  const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
+  await kvs.admin.namespaces.create('ordered', { kind: 'ordered' });
+  const ordered = kvs.namespace('ordered', { kind: 'ordered' });
+  const { version } = await ordered.set('port', '80');
+  await ordered.set('port', '8080');
+  const spaces = [kvs, ordered];
+  for (const space of spaces) await space.set('before', 'v', { ttlMs: 8 * HOUR_MS });
+  const { primary } = await kvs.admin.locate('before');
+  const { name } = cluster.servers.find(({ listen }) => listen === primary)!;
+
+  shift(name, 24);
+  for (const space of spaces) await space.set('during', 'v', { ttlMs: 8 * HOUR_MS });
+  await waitFor('the hand-over', 60_000, async () => {
+    return (await kvs.admin.locate('before')).primary !== primary;
+  });
+  shift(name, 0);
+  const leftMs = spaces.flatMap((space) => [space.ttl('before'), space.ttl('during')]);
+  expect((await Promise.all(leftMs)).map((ms) => Math.round(ms! / HOUR_MS))).toEqual([8, 8, 8, 8]);
+  expect(await ordered.text().get('port', { at: version })).toMatchObject({ value: '80' });
+});
+
 test('a stop counts after the values have moved to other logs and servers', async () => {
   const { cluster, shift } = await shiftedCluster(2);
   const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);

@@ -49,6 +49,7 @@ const RECORDED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   KvsResourceNearLimit: { kvs_resource_usage_ratio: '0.9x60' },
   KvsFileDescriptorsLow: { process_open_fds: '900x60', process_max_fds: '1024x60' },
   KvsDataDamaged: { kvs_damages_total: '0x30 1x30' },
+  KvsWritesMissing: { kvs_server_kept_buckets: '32x60' },
   KvsClockSkew: { kvs_server_clock_skew_seconds: '-30x60' },
   KvsBackupOld: { kvs_backup_age_seconds: '93000+60x60' },
 };

@@ -1,0 +1,69 @@
+import { randomUUID } from 'node:crypto';
+import { mkdir, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+
+import { NO_RECORD } from '../core/election/record.js';
+import { loneView } from '../core/view/lone-view.js';
+import { bucketsIn, type View } from '../core/view/view.js';
+import { KvsError } from '../runtime/kvs-error.js';
+import { copyData, readIdentity } from '../storage/data-directory.js';
+import { StoppedServer } from '../storage/migration/stopped-server.js';
+import { systemCode } from '../storage/storage-error.js';
+import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../storage/storage.js';
+import { LocalViewStore } from '../viewstore/local.js';
+import { encodeRecord } from '../viewstore/record-codec.js';
+import { LEADER, SERVER } from './fence.js';
+
+/**
+ * Copies the data of a stopped server into the new embedded store `target`, and changes nothing in
+ * `source`. The store is another cluster, so it cannot be taken for the server. Resolves to a line
+ * that says what it has. Throws typed errors.
+ */
+export async function extract(source: string, target: string): Promise<string> {
+  if ((await readIdentity(source)).clusterId === '') {
+    throw refusal(
+      `${source} is not the data directory of a server`,
+      "give the server's --data-dir",
+    );
+  }
+  await mkdir(target, 0o700).catch((error: Error) => {
+    const why = systemCode(error) === 'EEXIST' ? 'it exists' : error.message;
+    throw refusal(`${target} cannot be created: ${why}`, 'give --extract a new directory');
+  });
+  try {
+    await copyData(source, join(target, SERVER));
+    const view = await detach(join(target, SERVER));
+    const store = await LocalViewStore.open(join(target, LEADER));
+    const record = encodeRecord({ ...NO_RECORD, stamp: randomUUID(), view, times: [view.atMs] });
+    await store.write(null, record).finally(() => store.close());
+    const held = view.logs.values().filter(({ founded }) => founded === 0);
+    return `${target} has the server's copies of ${bucketsIn(held)} of ${view.rows.length} buckets`;
+  } catch (error) {
+    await rm(target, { recursive: true });
+    throw error;
+  }
+}
+
+/** Makes the server of this directory the only one of a new cluster, whose view it returns. */
+async function detach(path: string): Promise<View> {
+  // A failed write also rejects the next wait for the engine.
+  const storage = await openStorage(path, DEFAULT_STORAGE_SETTINGS, { onFatal: () => undefined });
+  try {
+    const server = await StoppedServer.replayed(storage, storage.store);
+    const { view, logs } = server.state;
+    if (view === null) throw refusal('the server has never had data', 'name another server');
+    const copies = Array.from(logs.values())
+      .filter(({ empty, isPartial }) => !empty && !isPartial)
+      .map(({ id, buckets, ended }) => ({ log: id, buckets, ended }));
+    const lone = loneView(view, server.ordinal, copies, randomUUID());
+    await server.save(lone);
+    await storage.join(lone.clusterId, server.ordinal);
+    return lone;
+  } finally {
+    await storage.close();
+  }
+}
+
+function refusal(what: string, hint: string): KvsError {
+  return KvsError.ofProcess('NOT_A_DATA_DIRECTORY', `${what}; nothing was changed`, hint);
+}
