@@ -30,17 +30,10 @@ import { Exit, type Failure, failureOf } from './exit-code.js';
 import { withClusterFlags } from './advice.js';
 import { ALIASES } from './habits.js';
 import { groupHelp } from './help-groups.js';
-import {
-  applyConfig,
-  makeProgram,
-  parseDuration,
-  refuseUndecoded,
-  setting,
-  usageFailure,
-  withoutArguments,
-} from './options.js';
+import { makeProgram, parseDuration, setting, usageFailure, withoutArguments } from './options.js';
 import { Output } from './output.js';
 import { runProgram } from './run-program.js';
+import { readSettings } from './setting-sources.js';
 import { checkedOutput } from './standard-output.js';
 import { unknownName } from './unknown-names.js';
 import { unknownVariables } from './unknown-variables.js';
@@ -51,7 +44,13 @@ import {
   refuseChangedProgram,
   refuseIgnoredOptions,
 } from './usage.js';
-import { Session, type Surroundings, connectOptionsOf, type Target } from './session.js';
+import {
+  Session,
+  type Surroundings,
+  connectOptionsOf,
+  type Target,
+  untilAfterAbort,
+} from './session.js';
 
 /** `status` reports a server that does not serve within this time. */
 const TRIAL_MS = 2000;
@@ -103,8 +102,8 @@ export async function run(
   // Help and the version are printed only once it is certain that they are wanted.
   let text = '';
   program.configureOutput({ writeOut: (part) => void (text += part) });
-  program.hook('preAction', (_, command) => {
-    refuseUndecoded(program, argv);
+  program.hook('preAction', async (_, command) => {
+    await readSettings(program, argv);
     refuseIgnoredOptions(program);
     refuseChangedProgram(command, argv);
     refuseAssignments(command, argv);
@@ -117,7 +116,8 @@ export async function run(
   });
   try {
     const command = program.parseAsync(argv, { from: 'user' }).finally(() => session.release());
-    await untilInterrupted(command, session);
+    const graceMs = (): number | null => (session.endsItself ? null : session.shutdownMs);
+    await untilAfterAbort(command, surroundings.interrupted, graceMs);
     const isInterrupted = surroundings.interrupted.aborted && !session.endsItself;
     return isInterrupted ? Exit.Interrupted : session.exitCode;
   } catch (error) {
@@ -220,33 +220,13 @@ function makeClientProgram(surroundings: Surroundings): Command {
         .default('text'),
     )
     .addOption(setting('--config <file>', 'YAML file with values for these options'))
-    .addHelpText('after', '\nExample:\n  $ kvs-client --leader 127.0.0.1:7400 set greeting hello')
-    .hook('preAction', async () => {
-      const { config } = program.opts<{ config?: string }>();
-      if (config !== undefined) await applyConfig(program, config);
-    });
+    .addHelpText('after', '\nExample:\n  $ kvs-client --leader 127.0.0.1:7400 set greeting hello');
 }
 
 function parseTimeout(text: string): number {
   const ms = parseDuration(text);
   if (ms <= LIMITS.timeoutMs) return ms;
   throw new InvalidArgumentError(`The longest timeout is ${LIMITS.timeoutMs / 1000}s.`);
-}
-
-/** Waits for the command, or for a short time after Ctrl-C. */
-async function untilInterrupted(command: Promise<unknown>, session: Session): Promise<void> {
-  const { interrupted: signal } = session.surroundings;
-  let timer: NodeJS.Timeout | undefined;
-  const shutdown = new Promise<void>((resolve) => {
-    signal.addEventListener('abort', () => {
-      if (!session.endsItself) timer = setTimeout(resolve, session.shutdownMs);
-    });
-  });
-  try {
-    await Promise.race([command, shutdown]);
-  } finally {
-    clearTimeout(timer);
-  }
 }
 
 /** Returns the command whose help is relevant, such as `kvs-client namespace create`. */

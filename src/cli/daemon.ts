@@ -18,15 +18,8 @@ import {
 import { makeLogger } from '../runtime/make-logger.js';
 import { escapeLine } from '../runtime/escapes.js';
 import { CommandError, Exit, failureJson, failureLine, failureOf } from './exit-code.js';
-import {
-  applyConfig,
-  makeProgram,
-  refuseUndecoded,
-  parseSize,
-  setting,
-  usageFailure,
-  wholeNumber,
-} from './options.js';
+import { makeProgram, parseSize, setting, usageFailure, wholeNumber } from './options.js';
+import { readSettings } from './setting-sources.js';
 import { notifyManager } from './systemd.js';
 import { checkedOutput } from './standard-output.js';
 import { unknownName } from './unknown-names.js';
@@ -63,7 +56,6 @@ interface CommonOptions {
   readonly logFormat: 'text' | 'json';
   readonly portsFile?: string;
   readonly checkConfig?: boolean;
-  readonly config?: string;
 }
 
 /** Returns the options that protect the ports of the daemon. */
@@ -175,6 +167,17 @@ function withCorrection(program: Command, argv: readonly string[], error: unknow
   return new CommandError(code, message, `${hint}: ${command}`, exitCode);
 }
 
+/** An empty `--data-dir` would be the working directory, and `--recover-without` would recover. */
+function refuseEmpty(program: Command): void {
+  for (const option of program.options) {
+    if (option.parseArg || program.getOptionValue(option.attributeName()) !== '') continue;
+    throw CommandError.usage(
+      `the setting ${option.long} is empty`,
+      'give a value, or leave it out',
+    );
+  }
+}
+
 /** Checks addresses before anything is opened, because wrong ones are usage errors. */
 async function checkAddresses(options: Record<string, string | undefined>): Promise<void> {
   const { checkAdvertised, LEADER_PORT, parseAddresses } = await import('../transport/address.js');
@@ -207,9 +210,8 @@ export async function runDaemon<Settings>(
   setAssertionHandler((invariant) => process.exit(told(program, assertionError(invariant))));
   try {
     program.parse(argv, { from: 'user' });
-    const { config } = program.opts<CommonOptions>();
-    if (config !== undefined) await applyConfig(program, config);
-    refuseUndecoded(program, argv);
+    await readSettings(program, argv);
+    refuseEmpty(program);
     const options = program.opts<CommonOptions>();
     const log = makeLogger(options.logLevel, options.logFormat, program.name());
     // Before the settings are checked, because a misspelt variable may be why one is missing.

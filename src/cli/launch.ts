@@ -25,6 +25,9 @@ export function recordLaunch(program: Command): (leader: string) => Launch | und
       const path: string | undefined = program.getOptionValue(option.attributeName());
       if (path) given.set(option.name(), resolve(path));
     }
+    for (const option of program.options) {
+      if (program.getOptionValue(option.attributeName()) === false) given.delete(option.name());
+    }
     const dataDir = given.get('data-dir') ?? '';
     given.set('leader', leader).delete('data-dir');
     const options = Array.from(isManaged() ? [] : given, ([name, value]) => {

@@ -1,4 +1,3 @@
-import { readFile } from 'node:fs/promises';
 import { homedir } from 'node:os';
 import process from 'node:process';
 
@@ -26,7 +25,6 @@ const BYTES = new Map([
   ['MiB', 2 ** 20],
   ['GiB', 2 ** 30],
 ]);
-const OFF: ReadonlySet<string | undefined> = new Set(['', '0', 'false', 'no']);
 
 /** Parses `250ms`, `5s`, `1.5m`, `1h` as milliseconds. */
 export function parseDuration(text: string): number {
@@ -87,15 +85,12 @@ export function parseVersion(text: string): number {
 
 /**
  * Creates an option that the environment can set, too: `--down-after` is also `KVS_DOWN_AFTER`. For
- * whole programs only, as a forgotten variable must not change what one command does.
+ * whole programs only, as a forgotten variable must not change what one command does. The program
+ * must call `readSettings`.
  */
 export function setting(flags: string, description: string): Option {
   const option = new Option(flags, description);
-  const name = option.name().replaceAll('-', '_').toUpperCase();
-  const takesValue = option.required || option.optional;
-  // Commander treats any value of the variable as "yes".
-  if (takesValue || !OFF.has(process.env[`KVS_${name}`])) option.env(`KVS_${name}`);
-  return option;
+  return option.env(`KVS_${option.name().replaceAll('-', '_').toUpperCase()}`);
 }
 
 /** Creates a program that throws errors instead of printing them, to unify format and codes. */
@@ -155,73 +150,3 @@ export function withoutArguments(error: CommanderError): CommanderError {
 
 /** Node.js decodes all bytes that are not UTF-8 as this character. */
 export const UNDECODED = '\uFFFD';
-
-/**
- * Refuses arguments and settings that are not UTF-8, because different ones would become the same
- * text. The original bytes are lost, so the character U+FFFD itself is refused, too.
- */
-export function refuseUndecoded(program: Command, argv: readonly string[]): void {
-  const at = argv.findIndex((argument) => argument.includes(UNDECODED));
-  if (at >= 0) {
-    const hint =
-      'give a binary key with --key-format hex, and a binary value as - (standard input)';
-    throw CommandError.usage(`argument ${at + 1} is not UTF-8`, hint);
-  }
-  for (const option of program.options) {
-    if (!String(program.getOptionValue(option.attributeName())).includes(UNDECODED)) continue;
-    throw CommandError.usage(`the setting ${option.long} is not UTF-8`, 'correct it');
-  }
-}
-
-/** Reads options that neither a flag nor the environment has set from a YAML file. */
-export async function applyConfig(command: Command, file: string): Promise<void> {
-  const { parse } = await import('yaml');
-  const text = await readFile(file, 'utf8');
-  let settings: unknown;
-  try {
-    settings = parse(text);
-  } catch (error) {
-    // The following lines quote the file.
-    const [why = ''] = (error as Error).message.split(/:?\n/);
-    throw CommandError.usage(`${file} is not YAML: ${why}`, 'correct it');
-  }
-  if (settings === null) return;
-  if (typeof settings !== 'object' || Array.isArray(settings)) {
-    throw CommandError.usage(
-      `${file} does not hold settings`,
-      'write lines such as "leader: HOST"',
-    );
-  }
-  for (const [name, value] of Object.entries(settings)) applySetting(command, file, name, value);
-}
-
-function applySetting(command: Command, file: string, name: string, value: unknown): void {
-  const option = command.options.find(({ long }) => long === `--${name}`);
-  if (option === undefined || ['config', 'version', 'help'].includes(name)) {
-    throw CommandError.usage(
-      `${file}: there is no setting "${name}"`,
-      'settings have the names of the flags in --help',
-    );
-  }
-  const attribute = option.attributeName();
-  const source = command.getOptionValueSource(attribute);
-  if (source !== undefined && source !== 'default') return;
-  const takesValue = option.required || option.optional;
-  if (takesValue === (typeof value === 'boolean') || typeof value === 'object') {
-    const wanted = takesValue ? 'one value' : 'true or false';
-    throw CommandError.usage(`${file}: "${name}" takes ${wanted}`, 'correct it');
-  }
-  command.setOptionValueWithSource(attribute, parsed(option, file, value), 'config');
-}
-
-function parsed(option: Option, file: string, value: unknown): unknown {
-  if (typeof value === 'boolean' || option.parseArg === undefined) {
-    return typeof value === 'boolean' ? value : String(value);
-  }
-  try {
-    return option.parseArg(String(value), undefined);
-  } catch (error) {
-    const { message } = error as Error;
-    throw CommandError.usage(`${file}: "${option.name()}": ${message}`, 'correct it');
-  }
-}

@@ -1,4 +1,5 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { addAbortListener } from 'node:events';
+import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import process from 'node:process';
 import type { Readable } from 'node:stream';
@@ -17,6 +18,7 @@ import { shellLine } from '../core/common/advice.js';
 import { SOME_LEADER } from '../core/view/launch.js';
 import { withClusterFlags } from './advice.js';
 import { CommandError, Exit } from './exit-code.js';
+import { readText } from './files/whole-files.js';
 import { type Keys, keysIn } from './keys.js';
 import { Output, printable, type Terminal } from './output.js';
 import type { ProgramOptions } from './run-program.js';
@@ -164,7 +166,7 @@ export class Session {
       ...(certsDir !== undefined && certsDir !== '' && { certsDir }),
       ...(isSecure && { tls: {} }),
       ...(user !== undefined && hasUser && { user }),
-      ...(tokenFile !== undefined && { token: readFileSync(tokenFile, 'utf8').trim() }),
+      ...(tokenFile !== undefined && { token: readText(tokenFile).trim() }),
       ...(leader !== undefined && { leader }),
       ...(server !== undefined && { server }),
       ...(leader === undefined && server === undefined && { leader: DEFAULT_LEADER }),
@@ -195,9 +197,13 @@ export class Session {
     return SOURCES.indexOf(this.program.getOptionValueSource(option) ?? '');
   }
 
+  get keyFormat(): GlobalOptions['keyFormat'] {
+    return this.program.opts<GlobalOptions>().keyFormat;
+  }
+
   /** Parses a key of the command line. */
   key(text: string): Bytes {
-    const { keyFormat } = this.program.opts<GlobalOptions>();
+    const { keyFormat } = this;
     if (keyFormat === 'text') return text;
     const key = Buffer.from(text, keyFormat);
     // Node.js skips invalid characters, so the decoded key is compared with the input.
@@ -211,8 +217,16 @@ export class Session {
 
   /** Formats a key for a line of text. */
   keyText(key: Bytes): string {
-    const { keyFormat } = this.program.opts<GlobalOptions>();
+    const { keyFormat } = this;
     return keyFormat === 'text' ? printable(key) : Buffer.from(key).toString(keyFormat);
+  }
+
+  /**
+   * Waits for work, but after Ctrl-C only for half of `shutdownMs`. So a command can print what it
+   * has done, although a slow cluster or its input still keeps the work waiting.
+   */
+  untilInterrupted(work: Promise<unknown>): Promise<void> {
+    return untilAfterAbort(work, this.surroundings.interrupted, () => this.shutdownMs / 2);
   }
 
   async withClient<T>(use: (client: KvsClient) => Promise<T>): Promise<T> {
@@ -265,5 +279,25 @@ export class Session {
       if (bytes > LIMITS.valueBytes) break;
     }
     return Buffer.concat(pieces);
+  }
+}
+
+/** Waits for work, but after an abort only for the time that `graceMs` then returns; null: all. */
+export async function untilAfterAbort(
+  work: Promise<unknown>,
+  signal: AbortSignal,
+  graceMs: () => number | null,
+): Promise<void> {
+  let timer: NodeJS.Timeout | undefined;
+  const late = Promise.withResolvers<void>();
+  const listener = addAbortListener(signal, () => {
+    const ms = graceMs();
+    if (ms !== null) timer = setTimeout(late.resolve, ms);
+  });
+  try {
+    await Promise.race([work, late.promise]);
+  } finally {
+    listener[Symbol.dispose]();
+    clearTimeout(timer);
   }
 }

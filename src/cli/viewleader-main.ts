@@ -352,7 +352,7 @@ function settings(options: OptionValues): Omit<Settings, 'given'> {
     rebalanceRateBytes: options['rebalanceRate'],
     recover: options['recover'] === true || options['recoverWithout'] !== undefined,
     recoverWithout: String(options['recoverWithout'] ?? '')
-      .split(',')
+      .split(/[,\s]+/)
       .filter((id) => id !== ''),
   };
 }

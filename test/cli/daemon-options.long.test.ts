@@ -26,6 +26,8 @@ test.each([
   [server, ['--dev', '--etcd-listen', '0.0.0.0'], 'accept that with --insecure'],
   [server, ['--leader', 'a', '--etcd-listen', 'b'], '--etcd-listen requires --dev'],
   [server, ['--dev', '--listen', '0.0.0.0'], 'accept that with --insecure'],
+  [server, ['--leader', 'a', '--data-dir', ''], '--data-dir'],
+  [leader, ['--recover-without', ''], '--recover-without'],
   [leader, ['--policy', 'chance'], '--policy'],
   [leader, ['--etcd-user', 'kvs:secret'], '--etcd-password-file'],
   [leader, ['--policy', 'shards'], '--shards'],

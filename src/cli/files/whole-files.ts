@@ -7,6 +7,7 @@ import {
   fsyncSync,
   lstatSync,
   openSync,
+  readFileSync,
   renameSync,
   rmSync,
   statSync,
@@ -22,6 +23,16 @@ export interface WholeFile {
   readonly text: string;
   /** Default: only the owner may read and write. */
   readonly mode?: number;
+}
+
+/** Returns the text of a file without a byte order mark. Throws unless it is UTF-8. */
+export function readText(path: string): string {
+  try {
+    return new TextDecoder('utf-8', { fatal: true }).decode(readFileSync(path));
+  } catch (error) {
+    if ('syscall' in (error as Error)) throw Object.assign(error as Error, { path });
+    throw CommandError.usage(`${path} is not UTF-8`, 'save it in that encoding');
+  }
 }
 
 /** Writes the files durably, and replaces existing ones. If one cannot be written, none changes. */
