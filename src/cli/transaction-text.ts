@@ -60,8 +60,12 @@ export function actionIn(line: string, place: string, keyOf: KeyOf): Action {
     } else if (lease === 0 && (second === undefined || !isPrefix)) {
       const keys = selectionOf(key, second && keyOf(second), isPrefix);
       if (verb === 'get') return keys === null ? { get: key } : { read: keys };
-      if (verb === 'del')
-        return keys === null ? { delete: key, previous } : { deleteAll: keys, previous };
+      if (verb === 'del' && keys === null) return { delete: key, previous };
+      if (verb === 'del' && isPrefix && key.length === 0) {
+        const hint = 'to delete all keys, use `kvs-client clear --all`';
+        throw CommandError.usage(`${place} has an empty prefix, so it would delete all keys`, hint);
+      }
+      if (verb === 'del') return { deleteAll: keys!, previous };
     }
   }
   throw wrong(place, 'does not have the form put KEY VALUE, get KEY or del KEY');

@@ -39,6 +39,7 @@ import {
   NAME,
   NONE,
   optional,
+  taken,
   TEXT,
   TTL_MS,
   whole,
@@ -128,7 +129,7 @@ export function adminOf(own: Binding): api.Admin {
         const isLeftOut = name.startsWith('tokens.') ? at >= given.length : given[at] === undefined;
         const value = argument === 'options' && isLeftOut ? NONE : given[at];
         check(argument, value, kind);
-        return value;
+        return taken(value);
       });
       return connection.call(
         () => ({ method: `admin.${name}` }),

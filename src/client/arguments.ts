@@ -53,7 +53,7 @@ export function refused(value: unknown, accepted: string): Problem {
 }
 
 /** Returns `string`, `undefined`, `null`, `Array`, `Uint16Array`, … */
-function typeOf(value: unknown): string {
+export function typeOf(value: unknown): string {
   if (value === null || typeof value !== 'object') return value === null ? 'null' : typeof value;
   return Object.prototype.toString.call(value).slice('[object '.length, -1);
 }
@@ -64,6 +64,21 @@ export const NONE = Object.freeze({});
 /** True for a plain object, also of another realm. */
 export function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
   return Object.prototype.toString.call(value) === '[object Object]';
+}
+
+/**
+ * Copies the bytes, arrays and plain objects of an argument that is read after the call has
+ * returned, because the caller may reuse them. Locks, leases and signals keep their identity.
+ */
+export function taken<T>(given: T, depth = 3): T {
+  if (typeof given !== 'object' || given === null || given === NONE || depth === 0) return given;
+  if (types.isUint8Array(given)) return Buffer.from(given) as T;
+  if (Array.isArray(given)) return given.map((one) => taken(one, depth - 1)) as T;
+  const isPlain = Object.getPrototypeOf(Object.getPrototypeOf(given) ?? given) === null;
+  if (!isPlain) return given;
+  const copy = { ...given };
+  for (const name in copy) if (name !== 'signal') copy[name] = taken(copy[name], depth - 1);
+  return copy;
 }
 
 /** Accepts everything. The format of a handle checks values when it encodes them. */
@@ -227,12 +242,12 @@ export function isAscii(text: string): boolean {
   return true;
 }
 
-/** Returns a value as bytes; text is encoded as UTF-8. A Uint8Array is not copied. */
+/** Returns a value as bytes; text is encoded as UTF-8. The caller may reuse its Uint8Array. */
 export function valueFrom(value: Bytes, name = 'value'): Uint8Array {
   if (typeof value !== 'string') {
     const problem = BYTES(value);
     if (problem !== null) refuse(name, { ...problem, hint: USE_JSON });
-    return value;
+    return Buffer.from(value);
   }
   const bytes = Buffer.from(value);
   // Text with as many bytes as characters is ASCII, and therefore well-formed.

@@ -20,6 +20,7 @@ import {
   NAME,
   NONE,
   optional,
+  taken,
 } from './arguments.js';
 import { Client } from './client.js';
 import { Connection, withCaller } from './connection.js';
@@ -85,7 +86,7 @@ export async function connect(
   if (hasUrl) check('url', first, optional(NAME));
   const [url, given = NONE] = hasUrl ? [first as string | undefined, second] : [undefined, first];
   check('options', given, OPTIONS);
-  const options = withUrl(url, given as ConnectOptions);
+  const options = withUrl(url, taken(given as ConnectOptions));
   const { namespace = DEFAULT_NAMESPACE.name, timeoutMs = TIMEOUT_MS, lazy, signal } = options;
   assertNotAborted(signal);
   const credentials = credentialsIn(options);

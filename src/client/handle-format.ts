@@ -1,4 +1,5 @@
 import { isUtf8 } from 'node:buffer';
+import { types } from 'node:util';
 
 import type { Key } from '../core/common/ids.js';
 import { LIMITS } from '../core/common/limits.js';
@@ -8,7 +9,17 @@ import { KvsError } from '../runtime/kvs-error.js';
 import { asBuffer, fromBinary } from '../wire/binary.js';
 import type { Bytes } from './api/calls.js';
 import type { Range } from './api/entries.js';
-import { check, isAscii, keyFrom, refuse, refused, TEXT, valueFrom } from './arguments.js';
+import {
+  check,
+  isAscii,
+  isRecord,
+  keyFrom,
+  refuse,
+  refused,
+  TEXT,
+  typeOf,
+  valueFrom,
+} from './arguments.js';
 import { rangeOfKey } from './ordered/ordered-store.js';
 import type { ChangeBatch, FoundKey } from './store/store.js';
 
@@ -140,7 +151,48 @@ function jsonOf(value: unknown, name: string): string {
   } catch {
     refuse(name, { path: '', is: 'has a cycle, a bigint, or a toJSON that throws', accepted });
   }
-  return text ?? refuse(name, refused(value, accepted));
+  if (text === undefined) refuse(name, refused(value, accepted));
+  const lost = emptiedIn(value);
+  if (lost === '') return text;
+  const hint = 'convert it first, as with `Object.fromEntries(map)` or `Array.from(set)`';
+  const is = `is or contains ${lost}, which JSON would store as {} or null`;
+  return refuse(name, { path: '', is, accepted: 'a value that JSON can express', hint });
+}
+
+/**
+ * Names a part of the value whose content `JSON.stringify` drops; '' if there is none. A replacer
+ * could do this, but it would turn off the fast path of V8.
+ */
+function emptiedIn(given: unknown, key: string | number = ''): string {
+  if (typeof given === 'number') return Number.isFinite(given) ? '' : `the number ${given}`;
+  if (typeof given !== 'object' || given === null) return '';
+  const { toJSON } = given as { toJSON?: unknown };
+  if (typeof toJSON !== 'function') return emptiedInside(given);
+  if (types.isDate(given)) return Number.isNaN(given.getTime()) ? 'an invalid Date' : '';
+  const value: unknown = types.isUint8Array(given) ? '' : toJSON.call(given, String(key));
+  return typeof value === 'object' && value !== null ? emptiedInside(value) : '';
+}
+
+function emptiedInside(value: object): string {
+  let lost = '';
+  if (Array.isArray(value)) {
+    for (let at = 0; at < value.length && lost === ''; at += 1) lost = emptiedIn(value[at], at);
+    return lost;
+  }
+  if (value.constructor !== Object && hidesContent(value)) {
+    return `an object of type ${typeOf(value)}`;
+  }
+  for (const name in value) {
+    if (Object.hasOwn(value, name)) lost ||= emptiedIn(value[name as keyof object], name);
+  }
+  return lost;
+}
+
+function hidesContent(value: object): boolean {
+  if (isRecord(value) || types.isBoxedPrimitive(value)) return false;
+  // The fields that these three may have are not their content.
+  if (types.isMap(value) || types.isSet(value) || types.isNativeError(value)) return true;
+  return Object.keys(value).length === 0;
 }
 
 function undecodable(key: Key, expected: string): KvsError {

@@ -30,6 +30,7 @@ import {
   checkCount,
   FUNCTION,
   NONE,
+  taken,
   TEXT,
 } from './arguments.js';
 import { Binding } from './store/binding.js';
@@ -96,7 +97,7 @@ export class Handle implements Record<Method, unknown> {
       const read = (result: Result): object | null => this.#entryOf(name, result);
       const store = this.#direct(options);
       if (store !== null) return store.get(name, options, read);
-      return this.#call('get', name, options, (found, left) => found.get(name, left, read));
+      return this.#call('get', name, taken(options), (found, left) => found.get(name, left, read));
     } catch (error) {
       return Promise.reject(error);
     }
@@ -125,7 +126,7 @@ export class Handle implements Record<Method, unknown> {
 
   async getr(keys: readonly Bytes[], options: KeyReadOptions = NONE): Promise<(object | null)[]> {
     check('keys', keys, accepted.KEYS);
-    checkLast(arguments.length, 2, options, accepted.READ_OPTIONS);
+    options = takeLast(arguments.length, 2, options, accepted.READ_OPTIONS);
     const format = this.#format;
     const names = keys.map((key) => format.key(key));
     return this.#call('getr', null, options, async (store, left) => {
@@ -137,7 +138,7 @@ export class Handle implements Record<Method, unknown> {
 
   async setr(writes: readonly Write<unknown>[], options: Fenced = NONE): Promise<object> {
     check('writes', writes, accepted.WRITES);
-    checkLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
+    options = takeLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
     const format = this.#format;
     const list = writes.map((write, at): KeyWrite => {
       const value = write.delete ? null : format.encode(write.value, `writes[${at}].value`);
@@ -158,7 +159,7 @@ export class Handle implements Record<Method, unknown> {
     const format = this.#format;
     const name = format.key(key);
     check('change', change, FUNCTION);
-    checkLast(arguments.length, 3, options, accepted.UPDATE_OPTIONS);
+    options = takeLast(arguments.length, 3, options, accepted.UPDATE_OPTIONS);
     const work = (store: Store, left: KeyOptions, giveWay: () => void): Promise<object | null> =>
       readAndWrite(store, name, left, async (before, write) => {
         // Gives `change` a copy, because it may modify its argument and then return undefined. In
@@ -180,7 +181,7 @@ export class Handle implements Record<Method, unknown> {
 
   async clear(range: Range | { readonly all: true }, options: Fenced = NONE): Promise<Cleared> {
     check('range', range, accepted.CLEARED);
-    checkLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
+    options = takeLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
     const keys = this.#format.range(range as Range);
     return this.#call('clear', null, options, async (store, left) => {
       let deleted = 0;
@@ -201,7 +202,7 @@ export class Handle implements Record<Method, unknown> {
   async add(key: Bytes, amount = 1, options: Fenced & AddOptions = NONE): Promise<Sum> {
     const name = this.#format.key(key);
     check('amount', amount, accepted.AMOUNT);
-    checkLast(arguments.length, 3, options, accepted.ADD_OPTIONS);
+    options = takeLast(arguments.length, 3, options, accepted.ADD_OPTIONS);
     const { ttlIfNewMs = 0 } = options;
     return this.#call('add', name, options, (store, left) =>
       store.add(name, amount, ttlIfNewMs, left),
@@ -211,7 +212,7 @@ export class Handle implements Record<Method, unknown> {
   async expire(key: Bytes, ttlMs: number | null, options: Fenced = NONE): Promise<boolean> {
     const name = this.#format.key(key);
     if (ttlMs !== null) check('ttlMs', ttlMs, accepted.LIFE_MS);
-    checkLast(arguments.length, 3, options, accepted.WRITE_OPTIONS);
+    options = takeLast(arguments.length, 3, options, accepted.WRITE_OPTIONS);
     return this.#call('expire', name, options, (store, left) =>
       store.expire(name, ttlMs ?? 0, left),
     );
@@ -219,7 +220,7 @@ export class Handle implements Record<Method, unknown> {
 
   async ttl(key: Bytes, options: CallOptions = NONE): Promise<number | null> {
     const name = this.#format.key(key);
-    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    options = takeLast(arguments.length, 2, options, CALL_OPTIONS);
     return this.#call('ttl', name, options, (store, left) => {
       return store.get(name, { ...left, keysOnly: true }, (one) => (one.found ? one.ttlMs : null));
     });
@@ -229,11 +230,8 @@ export class Handle implements Record<Method, unknown> {
     const format = this.#format;
     try {
       check('range', range, accepted.RANGE);
-      checkLast(arguments.length, 2, options, accepted.SCAN_OPTIONS);
+      const own = takeLast(arguments.length, 2, options, accepted.SCAN_OPTIONS);
       const keys = format.range(range);
-      // Copies the options, because pages are fetched later, and the caller may change its object
-      // meanwhile.
-      const own = { ...options };
       let calls = 0;
       return new Paged(
         (work) =>
@@ -251,7 +249,7 @@ export class Handle implements Record<Method, unknown> {
 
   async count(range: Range = NONE, options: KeyReadOptions = NONE): Promise<number> {
     check('range', range, accepted.RANGE);
-    checkLast(arguments.length, 2, options, accepted.READ_OPTIONS);
+    options = takeLast(arguments.length, 2, options, accepted.READ_OPTIONS);
     const keys = this.#format.range(range);
     return this.#call('count', null, options, (store, left) => {
       return afterWrites(store, keys, left, (_, rest) => store.count(keys, rest));
@@ -260,7 +258,7 @@ export class Handle implements Record<Method, unknown> {
 
   async watch(range: Range = NONE, options: WatchOptions & AfterRevision = NONE): Promise<object> {
     check('range', range, accepted.RANGE);
-    checkLast(arguments.length, 2, options, accepted.WATCH_OPTIONS);
+    options = takeLast(arguments.length, 2, options, accepted.WATCH_OPTIONS);
     const keys = this.#format.range(range);
     return this.#call('watch', null, options, async (store) => {
       const open = (signal: AbortSignal) => store.watch(keys, { ...options, signal });
@@ -278,7 +276,7 @@ export class Handle implements Record<Method, unknown> {
 
   async lock(name: Bytes, options: LockOptions = NONE): Promise<Lock> {
     check('name', name, accepted.LOCK_NAME);
-    checkLast(arguments.length, 2, options, accepted.LOCK_OPTIONS);
+    options = takeLast(arguments.length, 2, options, accepted.LOCK_OPTIONS);
     return this.#take('lock', name, options);
   }
 
@@ -289,13 +287,21 @@ export class Handle implements Record<Method, unknown> {
   ): Promise<unknown> {
     check('name', name, accepted.LOCK_NAME);
     check('work', work, FUNCTION);
-    checkLast(arguments.length, 3, options, accepted.LOCK_OPTIONS);
+    options = takeLast(arguments.length, 3, options, accepted.LOCK_OPTIONS);
     return Lock.during(await this.#take('withLock', name, options), work);
   }
 
-  async *observe(name: Bytes, options: CallOptions = NONE): AsyncGenerator<Holder<unknown> | null> {
+  observe(name: Bytes, options: CallOptions = NONE): AsyncGenerator<Holder<unknown> | null> {
+    return this.#observe(taken(name), taken(options), arguments.length);
+  }
+
+  async *#observe(
+    name: Bytes,
+    options: CallOptions,
+    given: number,
+  ): AsyncGenerator<Holder<unknown> | null> {
     check('name', name, accepted.LOCK_NAME);
-    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    checkLast(given, 2, options, CALL_OPTIONS);
     const binding = this.#binding;
     const connection = this.#connection;
     const format = this.#format;
@@ -337,7 +343,7 @@ export class Handle implements Record<Method, unknown> {
     const format = this.#format;
     const shape = format.hasObjects ? accepted.JSON_TRANSACTION : accepted.TRANSACTION;
     check('transaction', transaction, shape);
-    checkLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
+    options = takeLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
     const request = requestOf(transaction, format);
     return this.#callOrdered('transact', options, async (store, left) => {
       const result = await store.transact(request, left);
@@ -354,7 +360,7 @@ export class Handle implements Record<Method, unknown> {
   }
 
   async revision(options: CallOptions = NONE): Promise<number> {
-    checkLast(arguments.length, 1, options, CALL_OPTIONS);
+    options = takeLast(arguments.length, 1, options, CALL_OPTIONS);
     return this.#callOrdered('revision', options, async (store, left) => {
       // Gets the revision from an empty transaction, because a read would need permission for a
       // key.
@@ -364,19 +370,19 @@ export class Handle implements Record<Method, unknown> {
 
   async compact(revision: number, options: CallOptions = NONE): Promise<void> {
     check('revision', revision, accepted.REVISION);
-    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    options = takeLast(arguments.length, 2, options, CALL_OPTIONS);
     await this.#callOrdered('compact', options, (store, left) => store.compact(revision, left));
   }
 
   async lease(ttlMs: number, options: LeaseOptions = NONE): Promise<Lease> {
     check('ttlMs', ttlMs, accepted.LEASE_MS);
-    checkLast(arguments.length, 2, options, accepted.LEASE_OPTIONS);
+    options = takeLast(arguments.length, 2, options, accepted.LEASE_OPTIONS);
     return this.#callOrdered('lease', options, (store, left) => store.lease(ttlMs, left));
   }
 
   async resumeLease(id: LeaseId, options: CallOptions = NONE): Promise<Lease> {
     check('id', id, accepted.LEASE_ID);
-    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    options = takeLast(arguments.length, 2, options, CALL_OPTIONS);
     return this.#callOrdered('resumeLease', options, (store, left) =>
       store.resumeLease(int64Of(id), left),
     );
@@ -384,7 +390,7 @@ export class Handle implements Record<Method, unknown> {
 
   async inspectLease(id: LeaseId, options: InspectLeaseOptions = NONE): Promise<LeaseInfo | null> {
     check('id', id, accepted.LEASE_ID);
-    checkLast(arguments.length, 2, options, accepted.INSPECT_OPTIONS);
+    options = takeLast(arguments.length, 2, options, accepted.INSPECT_OPTIONS);
     const { withKeys = false } = options;
     const request = { type: 'timeToLive', lease: int64Of(id), withKeys } as const;
     const held: Buffer[] = [];
@@ -401,8 +407,12 @@ export class Handle implements Record<Method, unknown> {
     }
   }
 
-  async *leases(options: CallOptions = NONE): AsyncGenerator<LeaseInfo, void> {
-    checkLast(arguments.length, 1, options, CALL_OPTIONS);
+  leases(options: CallOptions = NONE): AsyncGenerator<LeaseInfo, void> {
+    return this.#leases(taken(options), arguments.length);
+  }
+
+  async *#leases(options: CallOptions, given: number): AsyncGenerator<LeaseInfo, void> {
+    checkLast(given, 1, options, CALL_OPTIONS);
     for (let after = 0 as LeaseId, hasMore = true; hasMore;) {
       const request = { type: 'leases', after } as const;
       const result = await this.#callOrdered('leases', options, (one, left) =>
@@ -482,7 +492,8 @@ export class Handle implements Record<Method, unknown> {
     const read = this.#format.isDetailed ? this.#withDetails(usual) : usual;
     const store = this.#direct(options);
     if (store !== null) return store.write(key, value, options, read);
-    return this.#call(method, key, options, (found, left) => found.write(key, value, left, read));
+    const own = taken(options);
+    return this.#call(method, key, own, (found, left) => found.write(key, value, left, read));
   }
 
   #withDetails(read: (result: Result) => object): (result: Result) => object {
@@ -521,6 +532,12 @@ export class Handle implements Record<Method, unknown> {
 function checkLast(given: number, most: number, options: unknown, kind: ArgumentCheck): void {
   checkCount(given, most);
   if (options !== NONE) check('options', options, kind);
+}
+
+/** Like `checkLast`, for options that are read later. Returns a copy of them. */
+function takeLast<T>(given: number, most: number, options: T, kind: ArgumentCheck): T {
+  checkLast(given, most, options, kind);
+  return taken(options, 1);
 }
 
 /** Throws if an option of ordered namespaces is used in another kind of namespace. */

@@ -1,7 +1,4 @@
-/**
- * A string is encoded as UTF-8. A `Uint8Array` that is written as a value is not copied. Do not
- * change it before the call has settled, nor after an error whose outcome is `unknown`.
- */
+/** A string is encoded as UTF-8. A call copies a `Uint8Array`, so it can be reused at once. */
 export type Bytes = string | Uint8Array;
 
 /** The options of every call. */

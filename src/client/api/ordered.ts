@@ -140,7 +140,8 @@ export interface Selection {
  * One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. A write
  * returns the entries that it replaces. With `previous: false` its result is empty, so their size
  * does not matter, and the range of `deleteAll` may have any size. `add` adds `amount`, by
- * default 1, to a counter. It leaves the value unchanged where the method fails with `CANNOT_ADD`.
+ * default 1, to a counter. If that is impossible, the whole transaction fails with `CANNOT_ADD`.
+ * `deleteAll` refuses an empty prefix, as `clear` does.
  */
 export type Action<V = Buffer> =
   | { readonly get: Bytes }
@@ -153,7 +154,10 @@ export type Action<V = Buffer> =
     })
   | { readonly add: Bytes; readonly amount?: number | undefined }
   | { readonly delete: Bytes; readonly previous?: boolean | undefined }
-  | { readonly deleteAll: Range; readonly previous?: boolean | undefined };
+  | {
+      readonly deleteAll: Range | { readonly all: true };
+      readonly previous?: boolean | undefined;
+    };
 
 /**
  * At most 256 conditions, and 256 steps in each branch. The steps read and write at most 3 MiB. A

@@ -7,6 +7,7 @@ import {
   type Step,
 } from '../../core/common/ordered.js';
 import type { TransactRequest } from '../../core/ordered/evaluation.js';
+import type { Range } from '../api/entries.js';
 import type { Action, Bounds, Condition, Transaction } from '../api/ordered.js';
 import { isRecord } from '../arguments.js';
 import type { HandleFormat } from '../handle-format.js';
@@ -86,7 +87,7 @@ function actionStep(action: Action<unknown>, format: HandleFormat, name: string)
   }
   const countOnly = action.previous === false;
   if ('deleteAll' in action) {
-    return { type: 'delete', range: format.range(action.deleteAll), countOnly };
+    return { type: 'delete', range: format.range(action.deleteAll as Range), countOnly };
   }
   const write =
     'delete' in action
