@@ -14,7 +14,7 @@ beforeAll(() => {
 });
 afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
-function file(name: string, text: string): string {
+function file(name: string, text: string | Buffer): string {
   const path = join(directory, name);
   writeFileSync(path, text);
   return path;
@@ -53,7 +53,7 @@ describe('import', () => {
     });
     expect(told.stderr.split('\n').toSorted()).toEqual([
       '',
-      `${path}: CSV in UTF-8, columns separated by commas; the header is id, n; the key is "id"`,
+      `${path}: CSV, columns separated by commas; the header is id, n; the key is "id"`,
       'line 3: 1 columns instead of 2',
       'line 4: TOO_LARGE: no',
     ]);
@@ -107,15 +107,15 @@ describe('import', () => {
   });
 
   test.each([
-    [['--columns', 'n,city'], '1,Oslo\n', '1', '{"n":"1","city":"Oslo"}'],
-    [['--header'], '1,2\n3,4\n', '3', '{"1":"3","2":"4"}'],
-    [['--header', '--columns', 'a,b'], 'a,a\n3,4\n', '3', '{"a":"3","b":"4"}'],
-    [['--delimiter', ':'], 'name:a,b\nx:1,2\n', 'x', '{"name":"x","a,b":"1,2"}'],
+    [['--columns', 'id,city'], '1,Oslo\n', '1', '{"id":"1","city":"Oslo"}'],
+    [['--header', '--key', '1'], '1,2\n3,4\n', '3', '{"1":"3","2":"4"}'],
+    [['--header', '--columns', 'a,b', '--key', 'a'], 'a,a\n3,4\n', '3', '{"a":"3","b":"4"}'],
+    [['--delimiter', ':', '--key', 'name'], 'name:a,b\nx:1,2\n', 'x', '{"name":"x","a,b":"1,2"}'],
     [['--encoding', 'latin1'], 'id\nü\n', 'Ã¼', '{"id":"Ã¼"}'],
     [['--key', 'user.id'], '{"user":{"id":7}}', '7', '{"user":{"id":7}}'],
     [['--key', '.tags[1]'], '{"tags":["a","b"]}', 'b', '{"tags":["a","b"]}'],
     [['--key', 'a.b.c'], '{"a.b":{"c":"x"}}', 'x', '{"a.b":{"c":"x"}}'],
-  ])('the options %j replace a guess', async (options, stdin, key, value) => {
+  ])('the options %j say how to read the file', async (options, stdin, key, value) => {
     const { client, stored } = fakeStore(Code.TooLarge);
     expect((await kvsClient(['import', '-', ...options], { client, stdin })).code).toBe(0);
     expect([...stored]).toEqual([[key, value]]);
@@ -125,7 +125,7 @@ describe('import', () => {
     const stdin = '{"user":{"id":7},"tags":["a"]}\n';
     const told = await kvsClient(['import', '-', '--key', 'user'], { stdin });
     expect(told).toMatchObject({ code: 2, targets: [] });
-    expect(told.stderr).toContain('no field "user"; it has user.id, tags.0');
+    expect(told.stderr).toMatch(/NO_COLUMN.*user\.id, tags\.0/);
   });
 
   test('a missing file, a directory and a missing column are reported before anything is sent', async () => {
@@ -135,7 +135,28 @@ describe('import', () => {
     expect((await kvsClient(['import', directory])).stderr).toContain('NOT_A_FILE');
     const column = await kvsClient(['import', file('c.csv', 'a,b\n1,2\n'), '--key', 'c']);
     expect(column).toMatchObject({ code: 2, stdout: '' });
-    expect(column.stderr).toContain('no column "c"; it has a, b');
+    expect(column.stderr).toMatch(/NO_COLUMN.*a,b/);
+  });
+
+  test('a file whose last row is not UTF-8 is refused before anything is sent', async () => {
+    const rows = Array.from({ length: 400 }, (_, id) => `${id},${'x'.repeat(1000)}\n`).join('');
+    const path = file('late.csv', Buffer.from(`id,price\n${rows}400,\xa33\n`, 'latin1'));
+    const told = await kvsClient(['import', path]);
+    expect(told).toMatchObject({ code: 1, targets: [] });
+    expect(told.stderr).toMatch(/BAD_FILE.*--encoding/);
+  });
+
+  test('Ctrl-C prints the summary, although writes are still unanswered', async () => {
+    const interrupt = new AbortController();
+    const set = (key: unknown): Promise<unknown> => {
+      if (String(key) === '1') return Promise.resolve(WRITTEN);
+      interrupt.abort();
+      return new Promise(() => undefined);
+    };
+    const fakes = { client: { set }, stdin: 'id\n1\n2\n', interrupted: interrupt.signal };
+    const told = await kvsClient(['import', '-', '-o', 'json'], fakes);
+    expect(told.code).toBe(130);
+    expect(JSON.parse(told.stdout)).toMatchObject({ records: 1, failed: 0 });
   });
 });
 

@@ -2,8 +2,9 @@ import { Readable } from 'node:stream';
 
 import { describe, expect, test } from '@jest/globals';
 
+import type { Row } from '../../src/cli/files/export-format.js';
 import type { Format } from '../../src/cli/files/file-kind.js';
-import { openRows, type Row } from '../../src/cli/files/import-file.js';
+import { openRows } from '../../src/cli/files/import-file.js';
 
 /** The rows of a text that arrives in pieces of `size` bytes. */
 async function rowsOf(
@@ -34,14 +35,16 @@ describe('CSV', () => {
     ]);
   });
 
-  test('the key is the column asked for, else id, else the first', async () => {
+  test('the key is the column asked for, else id, and never a guess', async () => {
     expect(await keyOf('a,id\n1,2\n')).toBe('2');
-    expect(await keyOf('a,b\n1,2\n')).toBe('1');
+    expect(await keyOf('ID,id\n1,2\n')).toBe('2');
+    expect(await keyOf('a,Id\n1,2\n')).toBe('2');
+    await expect(keyOf('a,b\n1,2\n')).rejects.toMatchObject({ code: 'NO_COLUMN' });
     expect(await keyOf('a,b\n1,2\n', 'b')).toBe('2');
     await expect(keyOf('a,b\n1,2\n', 'c')).rejects.toMatchObject({
       code: 'NO_COLUMN',
       exitCode: 2,
-      hint: 'it has a, b',
+      message: expect.stringContaining('a,b'),
     });
   });
 
@@ -52,30 +55,20 @@ describe('CSV', () => {
   });
 
   test('a bad row is reported and the others are read', async () => {
-    const text = Buffer.concat([
-      Buffer.from('id,a\n1,x\n2\n3,y,z\n\n4,'),
-      Buffer.from([0xff]),
-      Buffer.from('\n,w\n5,v'),
-    ]);
+    const text = 'id,a\n1,x\n2\n3,y,z\n\n,\n,w\n5,v';
     expect(await rowsOf(text, 'csv')).toEqual([
       { line: 2, key: '1', value: '{"id":"1","a":"x"}' },
       { line: 3, problem: '1 columns instead of 2' },
       { line: 4, problem: '3 columns instead of 2' },
-      { line: 6, problem: 'the text is not UTF-8' },
       { line: 7, problem: 'no value in the key column' },
       { line: 8, key: '5', value: '{"id":"5","a":"v"}' },
     ]);
   });
 
-  test('one wrong byte does not change how the others are read', async () => {
-    const text = Buffer.concat([
-      Buffer.from('id,a\n1,Zürich, Köln\n2,'),
-      Buffer.from([0xe9, 0xe9]),
-    ]);
-    expect(await rowsOf(text.subarray(0, -1))).toContainEqual({
-      line: 3,
-      problem: 'the text is not UTF-8',
-    });
+  test('a character may be split between chunks, but the last one must be whole', async () => {
+    const text = Buffer.from('id\n€€€€');
+    expect(await rowsOf(text, 'csv', 'id', 1)).toMatchObject([{ key: '€€€€' }]);
+    await expect(rowsOf(text.subarray(0, -1))).rejects.toMatchObject({ code: 'BAD_FILE' });
   });
 
   test('rows that a stray quote has swallowed are reported', async () => {
@@ -94,7 +87,7 @@ describe('CSV', () => {
 
   test('a file without a header, or with a column twice, is refused', async () => {
     await expect(rowsOf('', 'csv')).rejects.toMatchObject({ code: 'BAD_FILE' });
-    await expect(rowsOf('a,a\n1,2\n', 'csv')).rejects.toMatchObject({ code: 'BAD_FILE' });
+    await expect(rowsOf('id,a,a\n1,2,3\n', 'csv')).rejects.toMatchObject({ code: 'BAD_FILE' });
   });
 });
 
@@ -111,11 +104,11 @@ describe('NDJSON', () => {
     const rows = await rowsOf(lines.join('\n'), 'ndjson');
     expect(rows.map((row) => ('key' in row ? row.key : row.problem))).toEqual([
       '1',
-      'not a JSON object in UTF-8',
-      'not a JSON object in UTF-8',
+      'not a JSON object',
+      'not a JSON object',
       'the key field "id" is neither a string nor a whole number',
       'the key field "id" is neither a string nor a whole number',
-      'not a JSON object in UTF-8',
+      'not a JSON object',
       'two',
     ]);
   });
@@ -127,6 +120,7 @@ test.each([
   ['empty lines', 'id,text\r\n\r\n1,a\r\n\r\n\r\n2,b\r\n', [3, 6]],
   ['CR as the line end', 'id,text\r1,"a\rb"\r2,c\r', [3, 4]],
   ['a line that names the delimiter', 'sep=;\r\nid;"te\r\nxt"\r\n1;a\r\n', [4]],
+  ['a title', 'Prices\n\nid,text\n1,a\n', [4]],
   ['NDJSON with CRLF', '{"id":1}\r\n\r\n{"id":2}\r\n', [1, 3]],
 ])('line numbers are those of an editor: %s', async (_, text, lines) => {
   expect((await rowsOf(text)).map(({ line }) => line)).toEqual(lines);
@@ -135,7 +129,6 @@ test.each([
 test.each<[string, string | Buffer]>([
   ['NDJSON', '{"id":"k\\ud800"}\n{"id":"k\\ud801"}\n'],
   ['an export', '{"key":"k\\ud800","value":"","version":"1"}\n'],
-  ['CSV in UTF-16', Buffer.from('\uFEFFid,a\nk\uD800,1\nk\uD801,2\n', 'utf16le')],
 ])('keys that UTF-8 cannot express do not become one key: %s', async (_, text) => {
   const rows = await rowsOf(text);
   expect(new Set(rows.map((row) => 'problem' in row))).toEqual(new Set([true]));

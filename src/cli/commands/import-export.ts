@@ -1,4 +1,4 @@
-import type { ReadStream } from 'node:fs';
+import { createReadStream, type ReadStream, statSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 
 import { type Command, InvalidArgumentError, Option } from 'commander';
@@ -6,13 +6,13 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { Bytes, KvsClient } from '../../client/index.js';
 import type { DetailedEntry } from '../../client/internal.js';
 import { badFile, Exit, type Failure, failureOf } from '../exit-code.js';
-import { exportLines } from '../files/export-format.js';
+import { exportLines, type Row } from '../files/export-format.js';
 import type { FileOptions } from '../files/file-kind.js';
 import { count, plural, size } from '../output.js';
 import { type Keys, keysIn } from '../keys.js';
 import { Progress } from '../progress.js';
-import type { Row } from '../files/import-file.js';
 import type { Session } from '../session.js';
+import { STAT_OPTIONS } from '../files/stat-options.js';
 import { WritePool } from '../files/write-pool.js';
 import { getOrAdd } from '../../core/common/get-or-add.js';
 
@@ -50,14 +50,18 @@ export function addBulkCommands(program: Command, session: Session): void {
     )
     .option(
       '--key <column>',
-      'column of the keys, or a path into JSON such as user.id; default: id, or the first column',
+      'column of the keys, or a path into JSON such as user.id; default: id in any letter case',
     )
     .option('--columns <name,…>', 'names of the columns of CSV without a header', (text) =>
       text.split(',').map((name) => name.trim()),
     )
-    .option('--header', 'the first line of CSV is a header, although it resembles the rows')
-    .option('--delimiter <text>', 'what separates the columns; default: detected', parseDelimiter)
-    .option('--encoding <name>', 'such as windows-1252; default: detected', parseEncoding)
+    .option('--header', 'the first line of CSV is a header, which --columns may replace')
+    .option(
+      '--delimiter <text>',
+      'what separates the columns; default: a comma, semicolon, tab or bar',
+      parseDelimiter,
+    )
+    .option('--encoding <name>', 'such as windows-1252 or utf-16le; default: utf-8', parseEncoding)
     .addOption(
       new Option('--prefix <prefix>', 'text that is put before every key').default('', 'none'),
     )
@@ -88,16 +92,22 @@ async function importFile(session: Session, file: string, options: ImportOptions
   const { stdin, stderr, interrupted } = session.surroundings;
   const prefix = session.key(options.prefix);
   const source = file === '-' ? stdin : await openFile(file);
-  const { openRows } = await import('../files/import-file.js');
+  const { openRows, textOf } = await import('../files/import-file.js');
   try {
     const { format, found, rows } = await openRows(source, options);
+    // A wrong encoding may show only near the end. A pipe cannot be read twice.
+    if (file !== '-' && statSync(file, STAT_OPTIONS)?.isFile() === true) {
+      for await (const _ of textOf(createReadStream(file), options)) interrupted.throwIfAborted();
+    }
     session.output.note(`${file === '-' ? 'standard input' : file}: ${found}`);
     session.hasBacklog = true;
     await session.withClient(async (client) => {
       const progress = new Progress(stderr, 'import:');
       const load = new Load(client, session.namespace, prefix, progress);
-      await load.run(rows, interrupted);
-      if (load.records + load.failed === 0 && load.stopped === null && format !== 'export') {
+      await session.untilInterrupted(load.run(rows, interrupted));
+      progress.end();
+      const isWhole = load.stopped === null && !interrupted.aborted;
+      if (load.records + load.failed === 0 && isWhole && format !== 'export') {
         throw badFile(
           'the file has no rows',
           'if its only line is data and not a header, name the columns with --columns',
@@ -122,7 +132,8 @@ async function openFile(file: string): Promise<ReadStream> {
 
 async function printImport(session: Session, load: Load): Promise<void> {
   const { output } = session;
-  const { records, replaced, skipped, bytes, failed, problems, seconds } = load;
+  const { records, replaced, skipped, bytes, failed, problems } = load;
+  const seconds = (performance.now() - load.startMs) / 1000;
   for (const problem of problems) output.note(problem);
   const untold = failed + skipped - problems.length;
   if (untold > 0) output.note(`… and ${plural(untold, 'more row')} were not written`);
@@ -137,7 +148,9 @@ async function printImport(session: Session, load: Load): Promise<void> {
     session.exitCode = records > 0 || load.isUncertain ? Exit.Unknown : exitCode;
     output.fail({ code, message: left, hint, exitCode: session.exitCode, retryable });
   } else if (session.surroundings.interrupted.aborted) {
-    output.note('the import was interrupted, rows that follow were not sent');
+    const unsure = load.writes.size;
+    const more = unsure === 0 ? '' : `; ${plural(unsure, 'more row')} may have been written`;
+    output.note(`the import was interrupted, rows that follow were not sent${more}`);
   } else if (failed + skipped > 0) session.exitCode = Exit.Refused;
 }
 
@@ -156,8 +169,8 @@ class Load {
   stopped: Failure | null = null;
   /** True if a row that failed may have been written. */
   isUncertain = false;
-  seconds = 0;
-  private readonly writes = new WritePool();
+  readonly startMs = performance.now();
+  readonly writes = new WritePool();
   /** Line of each key, by namespace and key. */
   private readonly lines = new Map<string, number>();
   private readonly spaces = new Map<string, Promise<Keys>>();
@@ -171,7 +184,6 @@ class Load {
   ) {}
 
   async run(rows: AsyncIterable<Row>, interrupted: AbortSignal): Promise<void> {
-    const startMs = performance.now();
     try {
       for await (const row of rows) {
         if (interrupted.aborted || this.stopped !== null) break;
@@ -183,8 +195,6 @@ class Load {
       this.stopped ??= failureOf(error);
     }
     await this.writes.end();
-    this.progress.end();
-    this.seconds = (performance.now() - startMs) / 1000;
   }
 
   private async start(row: Exclude<Row, { problem: string }>): Promise<void> {

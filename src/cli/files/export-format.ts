@@ -12,6 +12,15 @@ export interface Exported {
   readonly namespace?: string | undefined;
 }
 
+/** One record of a file, or why it is invalid. `line` is where it ends, counted from 1. */
+export type Row = { readonly line: number } & (
+  | (Omit<Exported, 'key' | 'value'> & {
+      readonly key: string | Buffer;
+      readonly value: string | Buffer;
+    })
+  | { readonly problem: string }
+);
+
 type Fields = Readonly<Record<string, unknown>>;
 
 const NEEDED = ['key', 'value', 'version'];

@@ -8,6 +8,11 @@ export class WritePool {
   private bytes = 0;
   private wake: () => void = () => undefined;
 
+  /** Number of writes that have begun and not ended. */
+  get size(): number {
+    return this.underWay.size;
+  }
+
   /** Resolves when the write has begun. `write` must not reject. */
   async add(key: string, bytes: number, write: () => Promise<void>): Promise<void> {
     await this.underWay.get(key);

@@ -179,14 +179,10 @@ export class Shell {
   }
 }
 
-async function* buffersOf(stdin: Readable): AsyncGenerator<Buffer> {
-  for await (const piece of stdin) yield Buffer.from(piece);
-}
-
 /** Yields the lines of a script. A carriage return within one belongs to it. */
 async function* textsOf(stdin: Readable): AsyncGenerator<string> {
   try {
-    for await (const line of linesOf(buffersOf(stdin))) yield line.toString().replace(/\r$/, '');
+    for await (const line of linesOf(stdin.setEncoding('utf8'))) yield line.replace(/\r$/, '');
   } catch (error) {
     // The input is closed after Ctrl-C.
     if ((error as NodeJS.ErrnoException).code !== 'ERR_STREAM_PREMATURE_CLOSE') throw error;
