@@ -73,6 +73,8 @@ export class Evaluation {
   refusal: { readonly code: Code; readonly detail: string } | null = null;
   /** If not 0, the refusal is that a step reads at this revision. */
   unreadable: Revision = 0;
+  /** True if the refusal is that of an add. */
+  hasFailedAdd = false;
   private readonly before: KeyState;
   private readonly now: KeyState;
   private readonly budget: PageBudget;
@@ -234,15 +236,17 @@ export class Evaluation {
     return this.resultOf(step, before === undefined ? NO_VERSIONS : [before]);
   }
 
-  private add(step: StepOf<'add'>, found: KeyVersion | undefined): StepResult {
+  private add(step: StepOf<'add'>, found: KeyVersion | undefined): StepResult | null {
     const { key, amount, ifNew } = step;
     const before = found && this.base.whole(found);
     const sum = sumOf(before?.value ?? null, amount, step.ifNotNegative);
-    if (typeof sum === 'number') {
-      const { lease = 0 } = before ?? ifNew ?? {};
-      if (before === undefined && ifNew !== undefined) this.grants.push(ifNew);
-      this.write(before, key, toDecimal(sum), lease);
+    if (typeof sum !== 'number') {
+      this.hasFailedAdd = true;
+      return this.refuse(sum.code, sum.detail);
     }
+    const { lease = 0 } = before ?? ifNew ?? {};
+    if (before === undefined && ifNew !== undefined) this.grants.push(ifNew);
+    this.write(before, key, toDecimal(sum), lease);
     return this.resultOf(step, before === undefined ? NO_VERSIONS : [before]);
   }
 

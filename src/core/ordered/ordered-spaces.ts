@@ -40,7 +40,7 @@ import { Readings } from './readings.js';
 import { isChangedBy, rangeQueueOf, ReadSets } from './read-sets.js';
 import { BEING_RESTORED, Restores } from './restores.js';
 import { SpaceRows } from './space-rows.js';
-import type { SpaceWriter } from './space-writer.js';
+import type { Refusal, SpaceWriter } from './space-writer.js';
 import {
   type BareOf,
   type Former,
@@ -68,6 +68,8 @@ interface Logged {
   readonly change: Change | null;
   /** For a write of one key: the version that it replaces, or 0. */
   readonly replaced: Revision;
+  /** Set if the entry refuses a transaction, because an add has failed. */
+  readonly ofAdd?: Refusal;
 }
 
 /**
@@ -285,6 +287,9 @@ export class OrderedSpaces implements SpaceWriter {
     if (refusal !== null) return refusal;
     // Another request with the same number must not get keys that were not checked for it (S2).
     const isAlike = operation.ordered.type === 'transact' && logged.prefix === space.prefix;
+    if (isAlike && logged.ofAdd) {
+      return Object.assign(Result.from(this.host, space.bucket, logged.ofAdd.code), logged.ofAdd);
+    }
     return this.resultOf(space, isAlike ? answer : { ...answer, results: [] });
   }
 
@@ -430,9 +435,10 @@ export class OrderedSpaces implements SpaceWriter {
     return refusal(Code.Compacted, why, compacted);
   }
 
-  logRefusal(request: number, operation: Operation, space: Space): void {
+  logRefusal(request: number, operation: Operation, space: Space, ofAdd?: Refusal): void {
     const { revision } = this.rows.stateOf(space, false);
     const entry = this.logRows(operation, space, [], answerAt(revision));
+    if (ofAdd) this.logged.set(entry.sequence, { ...this.logged.get(entry.sequence)!, ofAdd });
     this.log.awaits(entry.sequence, request, operation, 'written');
   }
 

@@ -1,12 +1,14 @@
 import type { Space, KeyVersion, OrderedAnswer } from '../common/ordered.js';
 import type { Key, Sequence } from '../common/ids.js';
 import type { Former, RangeTombstone } from './rows.js';
-import type { Operation } from '../common/operation.js';
+import type { Operation, Result } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { RangeList } from '../records/range-lists.js';
 import type { ReadSets } from './read-sets.js';
 import type { SpaceRows } from './space-rows.js';
 import type { UncommittedAnswers } from './uncommitted-answers.js';
+
+export type Refusal = Pick<Result, 'code' | 'detail'>;
 
 /** Writes to the ordered namespaces of a log, for their transactions, leases and history. */
 export interface SpaceWriter {
@@ -55,9 +57,10 @@ export interface SpaceWriter {
     answer: OrderedAnswer,
   ): Entry;
   /**
-   * Refuses a grant, a revoke or a compaction with an entry without rows. So a retry gets the same
-   * refusal, and a late copy of the request has no effect (D4).
+   * Refuses a grant, a revoke, a compaction or an add with an entry without rows. So a retry gets
+   * the same refusal, and a late copy of the request has no effect (D4).
+   * `ofAdd`: why the add has failed.
    */
-  logRefusal(request: number, operation: Operation, space: Space): void;
+  logRefusal(request: number, operation: Operation, space: Space, ofAdd?: Refusal): void;
   answer(request: number, space: Space, answer: OrderedAnswer, hasMore?: boolean): void;
 }

@@ -180,10 +180,14 @@ export class OrderedTransactions {
         host.requests.route(request, operation);
       } else if (outcome.type === 'read' && outcome.value.refusal === null) {
         this.spaces.answer(request, space, answerAt(revision, this.answerOf(space, outcome.value)));
+      } else if (outcome.type === 'read' && outcome.value.hasFailedAdd && !hasChanged) {
+        // Release 0.1.0 skips such an add, so a transaction that it has logged may have changes.
+        const { code, detail } = outcome.value.refusal!;
+        host.requests.refuse(request, log.id, code, detail);
       } else {
         const why =
-          'the transaction took effect, but the values that it read cannot be returned, because ' +
-          'they are not in the history any more';
+          `the transaction ${hasChanged ? 'took effect' : 'changed nothing'}, but the values ` +
+          'that it read cannot be returned, because they are not in the history any more';
         host.requests.refuse(request, log.id, Code.AlreadyResolved, why);
       }
     });
@@ -249,7 +253,7 @@ export class OrderedTransactions {
     request: number,
     operation: Operation,
     space: Space,
-    { refusal, unreadable, steps, versions, deleted, grants }: Evaluation,
+    { refusal, hasFailedAdd, unreadable, steps, versions, deleted, grants }: Evaluation,
   ): boolean {
     if (refusal !== null) {
       // As in etcd, the first step that fails decides.
@@ -258,6 +262,7 @@ export class OrderedTransactions {
         .find((one) => one && !this.leases.tables.isThere(space, one));
       const state = this.spaces.rows.stateOf(space, operation.kind !== OperationKind.OrderedWrite);
       if (ended !== undefined) this.leases.queries.refuse(request, operation, space, ended);
+      else if (hasFailedAdd) this.spaces.logRefusal(request, operation, space, refusal);
       else if (unreadable === 0) this.refuse(request, operation, space, refusal);
       else if (unreadable > state.revision || readableFrom(state, unreadable) > unreadable) {
         this.refuse(request, operation, space, refusalAt(unreadable, state));

@@ -81,6 +81,23 @@ test.each(['text', String(2 ** 53 - 1)])(
   },
 );
 
+test('an impossible add refuses its whole transaction, and so does each copy of it', () => {
+  const cluster = ordered();
+  cluster.run(1, asked(transaction([put('n', '10.5')])));
+  const transfer = asked(transaction([put('payer', '90'), { type: 'add', key: 'n', amount: 10 }]));
+  // The second copy arrives before the refusal is committed.
+  cluster.submit(1, transfer);
+  expect(answerOf(cluster, 1, transfer)?.code).toBe(Code.CannotAdd);
+  cluster.run(1, asked(transaction([put('n', '1')])));
+  expect(answerOf(cluster, 1, transfer)?.code).toBe(Code.CannotAdd);
+  const { namespaces } = cluster.node(1).machine.view;
+  cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
+  cluster.pass(1000);
+  expect(answerOf(cluster, 2, transfer)?.code).toBe(Code.CannotAdd);
+  const { versions } = answerOf(cluster, 2, asked(read()))!.ordered!.results[0]!;
+  expect(versions.map(({ key, value }) => [key, toText(value)])).toEqual([['n', '1']]);
+});
+
 test('a key that begins with ff ff has the limits of any other key', () => {
   const cluster = ordered();
   const keys = [4, 4096, 4097].map((length) => '\xff'.repeat(length));

@@ -77,7 +77,7 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
   expect(await config.set('c', '4')).toMatchObject({ version: revision + 1 });
 });
 
-test('the step add returns the former entry, and leaves a value that it cannot add to', async () => {
+test('the step add returns the former entry, and an impossible one refuses all steps', async () => {
   const { config } = await orderedIn(await sharedCluster());
   const counters = config.json<number>('counters/');
   const first = await counters.transact({ do: [{ add: 'new' }, { get: 'new' }] });
@@ -95,9 +95,9 @@ test('the step add returns the former entry, and leaves a value that it cannot a
   for (const value of ['ten', '1.5', String(Number.MAX_SAFE_INTEGER)]) {
     const { version } = await text.set('kept', value);
     const kept = { value, version };
-    const answer = await text.transact({ do: [{ add: 'kept' }, { set: 'beside', value }] });
-    expect(answer).toMatchObject({ succeeded: true, results: [[kept], expect.anything()] });
-    expect(await text.getr(['kept', 'beside'])).toMatchObject([kept, { value }]);
+    const refused = text.transact({ do: [{ set: 'beside', value }, { add: 'kept' }] });
+    await expect(refused).rejects.toMatchObject({ code: 'CANNOT_ADD', outcome: 'not-done' });
+    expect(await text.getr(['kept', 'beside'])).toMatchObject([kept, null]);
   }
   expect(await codeOf(text.transact({ do: [{ add: 'half', amount: 0.5 }] }))).toBe('INVALID');
 });
