@@ -125,7 +125,7 @@ export type KeyStep =
    * only step of its transaction.
    */
   | { readonly type: 'clear'; readonly range: KeyRange }
-  /** Changes nothing if `sumOf` has no sum. The client sees that in the result. */
+  /** If `sumOf` has no sum, the whole transaction is refused with its code. */
   | {
       readonly type: 'add';
       readonly key: Key;

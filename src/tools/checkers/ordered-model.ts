@@ -60,6 +60,8 @@ interface Expected {
   readonly changed: readonly KeyVersion[];
   /** True if it must be refused, because a put keeps a part of an absent key. */
   readonly lacksKey: boolean;
+  /** True if it must be refused, because an add is impossible. */
+  readonly cannotAdd: boolean;
   /** False if a step reads a former state that is unknown. */
   readonly isKnown: boolean;
 }
@@ -81,12 +83,13 @@ export function carriedOut(
 ): Expected {
   const next = new Map(state);
   const results: StepResult[] = [];
-  let [lacksKey, isKnown] = [false, true];
+  let [lacksKey, cannotAdd, isKnown] = [false, false, true];
   const write = (step: KeyStep): StepResult => {
     const versions = within(next, rangeOf(step));
     const [before] = versions;
     if (step.type === 'delete') for (const { key } of versions) next.delete(key);
     const put = step.type === 'add' ? putFor(step, before) : step;
+    cannotAdd ||= put === null;
     if (put?.type === 'put') {
       const { key, keepsValue = false, keepsLease = false } = put;
       const { created = revision, writes = 0 } = before ?? {};
@@ -120,10 +123,10 @@ export function carriedOut(
       const none = { key, value: null, created: 0, modified: revision, writes: 0, lease: 0 };
       return next.get(key) ?? none;
     });
-  return { succeeded: holds(transaction), results, changed, lacksKey, isKnown };
+  return { succeeded: holds(transaction), results, changed, lacksKey, cannotAdd, isKnown };
 }
 
-/** Returns the put that an add amounts to; null if it changes nothing. */
+/** Returns the put that an add amounts to; null if it is impossible. */
 function putFor(
   { key, amount, ifNew, ifNotNegative = false }: Extract<Step, { type: 'add' }>,
   before: KeyVersion | undefined,

@@ -421,6 +421,7 @@ export class OrderedHistory {
   ): void {
     if (expected.lacksKey)
       this.violated('O1', `${client} kept a part of an absent key at ${revision}`);
+    if (expected.cannotAdd) this.violated('O1', `${client} had an add skipped at ${revision}`);
     if (!expected.isKnown) return;
     const got = `${succeeded}: ${textOfResults(results)}`;
     const wanted = `${expected.succeeded}: ${textOfResults(expected.results)}`;
