@@ -124,7 +124,10 @@ export function versionsAhead(floor: number): CommandError {
   return new CommandError('VERSIONS_AHEAD', what, hint, Exit.Refused);
 }
 
-export function settingsOf({ parameters: saved }: View, { parameters }: View): Settings {
+export function settingsOf(
+  { parameters: saved }: View,
+  { parameters }: View,
+): Record<keyof Settings, number> {
   const { rebalanceRateBytes, slowAfterMs } = saved;
   // With shards, the number of replicas follows from the servers.
   const hasShards = saved.policy === 'shards' || parameters.policy === 'shards';

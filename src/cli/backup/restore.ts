@@ -204,7 +204,18 @@ export class Restore {
       );
       return;
     }
-    const { effects } = await repeated(() => this.client.admin.settings.change(saved));
+    // The backup of an embedded store has one replica. Only an operator lowers the protection.
+    const replicas = Math.max(saved.replicas, view.parameters.replicaCount);
+    const minInSync = Math.max(saved.minInSync, view.parameters.minInSync);
+    if (replicas > saved.replicas || minInSync > saved.minInSync) {
+      this.callbacks.note(
+        `the cluster keeps replicas=${replicas} and min-in-sync=${minInSync}; for the lower ` +
+          'settings of the backup, run `kvs-client settings set ' +
+          `replicas=${saved.replicas} min-in-sync=${saved.minInSync}\``,
+      );
+    }
+    const wanted = { ...saved, replicas, minInSync };
+    const { effects } = await repeated(() => this.client.admin.settings.change(wanted));
     for (const effect of effects) this.callbacks.note(`settings of the backup: ${effect}`);
   }
 

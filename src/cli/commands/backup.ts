@@ -137,7 +137,7 @@ function callbacksOf(session: Session, progress: Progress, text: () => string): 
     onProgress: () => progress.update(text),
     note(sentence) {
       progress.end();
-      session.output.note(sentence);
+      session.output.note(session.advice(sentence));
     },
   };
 }
@@ -296,16 +296,19 @@ async function restore(
       options,
       callbacksOf(session, progress, text),
     );
+    const { interrupted } = session.surroundings;
+    const again = (): string => `run it again with ${run.resumeWith.join(' ')} to resume`;
     try {
-      await run.run(source).finally(() => progress.end());
+      await session.untilInterrupted(run.run(source)).finally(() => progress.end());
     } catch (error) {
       if (!run.hasBegun) throw error;
-      const again = `run it again with ${run.resumeWith.join(' ')} to resume`;
-      if (session.surroundings.interrupted.aborted) session.output.note(again);
       const { code, message, hint } = failureOf(error);
       const first = ['QUOTA_EXCEEDED', 'DISK_FULL', 'NAMESPACE'].includes(code) ? `${hint}; ` : '';
-      const next = `what was restored until then stays; ${first}${again}`;
-      throw new CommandError(code, message, next, Exit.Unknown);
+      const next = `what was restored until then stays; ${first}${again()}`;
+      if (!interrupted.aborted) throw new CommandError(code, message, next, Exit.Unknown);
+    }
+    if (interrupted.aborted) {
+      session.output.note(`the restore was interrupted, and may have written more; ${again()}`);
     }
     const { records, bytes, kept, expired, transactions, users } = run;
     const seconds = secondsSince(startMs);

@@ -131,7 +131,7 @@ test('namespaces, settings and users come back, and versions continue above the 
   await namespaces.create('orders', { ttlMs: HOUR_MS, replicas: 2, previous: true, maxBytes: 1e9 });
   await namespaces.create('config', { kind: 'ordered', history: { ms: 1e7, bytes: 1e8 } });
   await namespaces.change('default', { maxBytes: 2e9 });
-  await settings.change({ replicas: 2, minInSync: 1, rebalanceRateBytes: 1e6, slowAfterMs: 9000 });
+  await settings.change({ replicas: 4, minInSync: 3, rebalanceRateBytes: 1e6, slowAfterMs: 9000 });
   await users.grant('ann', { admin: true });
   await users.grant('shop', { namespace: 'orders', prefix: 'a/', read: true, write: true });
   await run(source, 'user', 'bind', 'shop', 'config');
@@ -184,6 +184,18 @@ test('namespaces, settings and users come back, and versions continue above the 
   expect(shop?.grants).toMatchObject([{ namespace: 'orders' }, { namespace: 'copy', write: true }]);
   expect((await target.client(one)).stderr).toContain('NOT_EMPTY');
   expect(await run(target, ...one, '--existing', 'keep')).toMatchObject({ records: 0, kept: 1 });
+});
+
+test('the backup of a store with one copy lowers no protection of a new cluster', async () => {
+  const [source, target] = await Promise.all([startCluster(1), startCluster(1)]);
+  const [from, to] = [await clientOf(source), await clientOf(target)];
+  await from.admin.settings.change({ replicas: 1, minInSync: 1, slowAfterMs: 9000 });
+  const file = join(temporaryDirectory(), 'one.kvs');
+  await run(source, 'backup', file);
+  const { code, stderr } = await target.client(['restore', file, '--with-users']);
+  expect([code, stderr]).toEqual([0, expect.stringContaining('set replicas=1 min-in-sync=1')]);
+  const settings = { replicas: 3, minInSync: 2, slowAfterMs: 9000 };
+  expect(await to.admin.settings.get()).toMatchObject(settings);
 });
 
 test('a backup that leaves out a namespace exits with 1, and deletes no older one', async () => {
