@@ -318,12 +318,9 @@ describe('kvs-client bench', () => {
 
   test('loads, says so, and prints one line of JSON', async () => {
     const { store, state } = memory();
-    const told = await kvsClient(['bench', ...short, '-o', 'json'], { client: store });
+    const told = await kvsClient(['bench', ...short, '--keep', '-o', 'json'], { client: store });
     expect(told.code).toBe(0);
-    expect(told.stderr).toBe(
-      'bench: writes 50 records of 128 bytes, key0000000000000 to key0000000000049, ' +
-        'and leaves them there\n',
-    );
+    expect(told.stderr).toMatch(/50 records of 128 bytes.*\n.*--no-load --prefix=bench-/);
     const figures = {
       ops_per_second: expect.any(Number),
       p50_ms: expect.any(Number),
@@ -337,15 +334,36 @@ describe('kvs-client bench', () => {
       reads: figures,
       writes: figures,
     });
-    expect(state.values.get('key0000000000000')?.value).toHaveLength(128);
+    expect([...state.values.values()].map(({ value }) => value.length)).toEqual(
+      Array(50).fill(128),
+    );
+  });
+
+  test('Ctrl-C ends the loading, and its keys are deleted', async () => {
+    const { store, state } = memory();
+    const interrupt = new AbortController();
+    const set: WorkloadStore['set'] = (...call) => {
+      if (state.values.size > 600) interrupt.abort();
+      return store.set(...call);
+    };
+    // The library sends a scan after the earlier writes.
+    async function* scan(range: { prefix: string }) {
+      await new Promise((resolve) => setImmediate(resolve));
+      for await (const { key } of store.scan(range)) yield { key: String(key) };
+    }
+    const fakes = { client: { ...store, set, scan }, interrupted: interrupt.signal };
+    expect((await kvsClient(['bench'], fakes)).code).toBe(130);
+    expect(state.calls.filter((call) => call === 'set').length).toBeLessThan(10_000);
+    expect(state.values.size).toBe(0);
   });
 
   test('a mix of a file, without loading, with a size of its own', async () => {
     const { store, state } = memory();
     const file = 'data/production-cache-workloads.csv';
     const args = ['--workload', file, '--mix', 'cluster15', '--no-load', '--value-size', '1KiB'];
+    args.push('--prefix', 'bench-1234567/', '--keep');
     const told = await kvsClient(['bench', ...args, ...short, '--rate', '1000'], { client: store });
-    expect(told).toMatchObject({ code: 0, stderr: '' });
+    expect(told).toMatchObject({ code: 0, stderr: expect.not.stringContaining('writes') });
     expect(told.stdout).toMatch(/^workload cluster15: 100 % updates; 50 records of 1024 bytes, /);
     const [key, record] = [...state.values][0]!;
     expect([key.length, record.value.length]).toEqual([18, 1024]);
@@ -360,6 +378,7 @@ describe('kvs-client bench', () => {
         'the workload file has several mixes of operations',
       ],
       [['--workload', 'data/navaids.csv', '--mix', 'x'], 'is not a valid workload file'],
+      [['--no-load', '--prefix', 'user/'], '--keep'],
       [['--value-size', '2MiB'], 'A value has from 1 byte to 1.5MiB'],
     ] as const;
     for (const [args, what] of refusals) {

@@ -4,9 +4,11 @@ import { join } from 'node:path';
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { Exit } from '../../src/cli/exit-code.js';
-import type { KvsError } from '../../src/client/index.js';
+import { connect, type KvsError } from '../../src/client/index.js';
 import { peakBytes } from '../../src/tools/chaos/fuzz.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { Relay } from '../../src/tools/harness/relay.js';
+import { kvsClient } from '../cli/support.js';
 import { afterTest, clientOf, startCluster, temporaryDirectory, untilLogs } from './support.js';
 
 jest.setTimeout(300_000);
@@ -103,9 +105,29 @@ describe('commands that write 16 MiB at once through a link of 2 MiB/s', () => {
     expect(await runSlowly(['restore', file])).toMatchObject({ code: 0, records: RECORDS });
   });
 
+  test('Ctrl-C leaves restore its summary', async () => {
+    const [source, file] = [await startCluster(1), join(temporaryDirectory(), 'backup.kvs')];
+    await source.client(IMPORT, rows);
+    await source.client(['backup', file]);
+    const target = await startCluster(1);
+    const link = await Relay.to(target.servers[0]!.listen);
+    afterTest(() => link.close());
+    link.bytesPerSecond.up = 2 * 2 ** 20;
+    const [direct, client] = [await clientOf(target), await connect({ gateways: link.address })];
+    afterTest(() => client.close({ timeoutMs: 0 }));
+    const interrupt = new AbortController();
+    const fakes = { client, interrupted: interrupt.signal };
+    const restoring = kvsClient(['restore', file, '-o', 'json'], fakes);
+    await waitFor('the first record', 60_000, async () => (await direct.count()) > 0);
+    interrupt.abort();
+    const { code, stdout, stderr } = await restoring;
+    expect([code, stderr]).toEqual([Exit.Interrupted, expect.stringContaining('--existing keep')]);
+    expect(JSON.parse(stdout).records).toBeLessThan(RECORDS);
+  });
+
   test('bench completes', async () => {
     const load = ['--records', `${RECORDS}`, '--value-size', `${VALUE_BYTES}`];
-    const args = ['bench', ...load, '--workload', 'c', '--duration', '100ms'];
+    const args = ['bench', ...load, '--workload', 'c', '--duration', '100ms', '--keep'];
     expect(await runSlowly(args)).toMatchObject({ code: 0, records: RECORDS });
   });
 

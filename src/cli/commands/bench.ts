@@ -1,8 +1,12 @@
-import { type Command, Option } from 'commander';
-import { InvalidArgumentError } from 'commander';
+import { randomBytes } from 'node:crypto';
 
+import { type Command, InvalidArgumentError, Option } from 'commander';
+
+import { commandText, shellLine } from '../../core/common/advice.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { CommandError, Exit } from '../exit-code.js';
+import { CommandError, Exit, failureOf } from '../exit-code.js';
+import { readText } from '../files/whole-files.js';
+import { WritePool } from '../files/write-pool.js';
 import { parseDuration, parseSize, wholeNumber } from '../options.js';
 import { count, plural } from '../output.js';
 import { Progress } from '../progress.js';
@@ -10,7 +14,7 @@ import type { Session } from '../session.js';
 import type { Latencies } from '../workload/latencies.js';
 import type { Mix } from '../workload/mix.js';
 import type { WorkloadResult } from '../workload/run.js';
-import type { Workload } from '../workload/workload.js';
+import type { Workload, WorkloadStore } from '../workload/workload.js';
 
 interface BenchOptions {
   readonly workload: string;
@@ -22,6 +26,7 @@ interface BenchOptions {
   readonly valueSize?: number;
   readonly rate?: number;
   readonly load: boolean;
+  readonly keep?: boolean;
   readonly prefix: string;
 }
 
@@ -29,6 +34,10 @@ const MOST_RECORDS = 100_000_000;
 const MOST_AT_ONCE = 10_000;
 /** Time before counting starts, so that client and servers are warm. */
 const WARM_MS = 1000;
+/** Time for the deletion of the keys after Ctrl-C. A second Ctrl-C ends it. */
+const CLEAN_UP_MS = 600_000;
+/** The random end of the prefix of one run, which no key of an application has. */
+const OF_RUN = /bench-[\w-]{7}\/$/;
 
 const EXAMPLES = `
 Workloads (YCSB): a: half reads, half updates; b: 95 % reads; c: reads only; d: reads of the latest
@@ -80,8 +89,14 @@ export function addBenchCommand(program: Command, session: Session): void {
         wholeNumber(1, 10_000_000),
       ),
     )
-    .addOption(new Option('--prefix <prefix>', 'text that all keys begin with').default('key'))
-    .addOption(new Option('--no-load', 'do not write the records first: an earlier run left them'))
+    .addOption(
+      new Option(
+        '--prefix <prefix>',
+        'text that all keys begin with; a random part follows',
+      ).default('', 'none'),
+    )
+    .addOption(new Option('--keep', 'do not delete the keys at the end'))
+    .addOption(new Option('--no-load', 'use the keys that --keep has left under --prefix'))
     .addHelpText('after', EXAMPLES)
     .action((options: BenchOptions) => bench(session, options));
 }
@@ -97,41 +112,83 @@ async function bench(session: Session, options: BenchOptions): Promise<void> {
   const mix = await mixOf(options);
   const { Workload } = await import('../workload/workload.js');
   const { run } = await import('../workload/run.js');
-  const workload = new Workload({ mix, records: options.records, prefix: options.prefix });
+  if (!options.load && !OF_RUN.test(options.prefix)) {
+    const hint = 'run bench with --keep, and then give the --prefix that it prints';
+    throw CommandError.usage('--no-load needs the prefix of an earlier run', hint);
+  }
+  const own = options.load ? `bench-${randomBytes(5).toString('base64url')}/` : '';
+  const prefix = options.prefix + own;
+  const workload = new Workload({ mix, records: options.records, prefix });
   const progress = stderr.isTTY === true ? new Progress(stderr, 'bench:') : null;
   session.hasBacklog = true;
   await session.withKeys(async ({ client: kvs, space }) => {
     const client = session.namespace === undefined ? kvs : kvs.namespace(space.name);
-    if (options.load) await load(session, workload, client, progress);
-    if (interrupted.aborted) return;
-    const { concurrency, rate } = options;
-    const outcome = await run([client], workload, {
-      concurrency,
-      forMs: options.duration,
-      warmMs: WARM_MS,
-      ...(rate !== undefined && { rate }),
-      interrupted,
-      onProgress: (done) => progress?.update(() => plural(done, 'operation')),
+    const measure = async (): Promise<void> => {
+      if (options.load) await load(session, workload, client, progress);
+      if (interrupted.aborted) return;
+      const { concurrency, rate } = options;
+      const outcome = await run([client], workload, {
+        concurrency,
+        forMs: options.duration,
+        warmMs: WARM_MS,
+        ...(rate !== undefined && { rate }),
+        interrupted,
+        onProgress: (done) => progress?.update(() => plural(done, 'operation')),
+      });
+      progress?.end();
+      await tell(session, options, workload, outcome);
+    };
+    session.shutdownMs = CLEAN_UP_MS;
+    await measure().finally(async () => {
+      progress?.end();
+      if (options.keep !== true) return cleanUp(session, client, prefix);
+      const again = shellLine(['--no-load', `--prefix=${prefix}`]);
+      return session.output.note(`bench: the keys stay; to use them again, add ${again}`);
     });
-    progress?.end();
-    await tell(session, options, workload, outcome);
   });
 }
 
 async function load(
-  session: Session,
+  { output, surroundings }: Session,
   workload: Workload,
-  client: Parameters<Workload['load']>[0],
+  client: WorkloadStore,
   progress: Progress | null,
 ): Promise<void> {
   const { records, mix } = workload;
   const [first, last] = [workload.keyOf(0), workload.keyOf(records - 1)];
-  session.output.note(
-    `bench: writes ${plural(records, 'record')} of ${mix.valueBytes} bytes, ${first} to ${last}, ` +
-      'and leaves them there',
+  output.note(
+    `bench: writes ${plural(records, 'record')} of ${mix.valueBytes} bytes, ${first} to ${last}`,
   );
-  await workload.load(client, (done) => progress?.update(() => `${plural(done, 'record')} loaded`));
+  await workload.load(client, (done) => {
+    surroundings.interrupted.throwIfAborted();
+    progress?.update(() => `${plural(done, 'record')} loaded`);
+  });
   progress?.end();
+}
+
+/** Deletes the keys of a run one by one, because causal namespaces have no `clear`. */
+async function cleanUp(session: Session, client: WorkloadStore, prefix: string): Promise<void> {
+  const progress = new Progress(session.surroundings.stderr, 'bench:');
+  const deletes = new WritePool();
+  let [deleted, failure] = [0, ''];
+  const fail = (error: unknown): void => void (failure ||= failureOf(error).message);
+  try {
+    for await (const { key } of client.scan({ prefix }, { keysOnly: true })) {
+      if (failure !== '') break;
+      await deletes.add(String(key), 0, () => client.delete(key).then(() => void deleted++, fail));
+      progress.update(() => `${plural(deleted, 'key')} deleted`);
+    }
+  } catch (error) {
+    fail(error);
+  }
+  await deletes.end();
+  progress.end();
+  if (failure === '') return;
+  const { namespace } = session;
+  const where = namespace === undefined ? [] : ['--namespace', namespace];
+  const command = commandText('kvs-client clear', prefix, ...where);
+  session.output.note(session.advice(`bench: keys are left: ${failure}; run ${command}`));
+  session.exitCode = Exit.Unknown;
 }
 
 /** Returns the mix that the options select. */
@@ -146,7 +203,7 @@ async function mixOf({ workload, mix: wanted, valueSize }: BenchOptions): Promis
     );
   }
   if (mix === undefined) {
-    const mixes = await mixesIn(workload, cacheMixes);
+    const mixes = mixesIn(workload, cacheMixes);
     mix = wanted === undefined && mixes.length === 1 ? mixes[0] : undefined;
     mix ??= mixes.find(({ name }) => name === wanted);
     if (mix === undefined) {
@@ -161,12 +218,11 @@ async function mixOf({ workload, mix: wanted, valueSize }: BenchOptions): Promis
   return valueSize === undefined ? mix : { ...mix, valueBytes: valueSize };
 }
 
-async function mixesIn(file: string, read: (text: string) => Mix[]): Promise<Mix[]> {
-  const { readFile } = await import('node:fs/promises');
+function mixesIn(file: string, read: (text: string) => Mix[]): Mix[] {
   if (/^\w$/.test(file)) {
     throw CommandError.usage(`there is no workload "${file}"`, 'the YCSB workloads are a to f');
   }
-  const text = await readFile(file, 'utf8');
+  const text = readText(file);
   try {
     return read(text);
   } catch (error) {

@@ -74,7 +74,7 @@ export class Workload {
     return this.keys[record] ?? this.makeKey(record);
   }
 
-  /** Writes every record once. */
+  /** Writes every record once. Begins no further write after one, or `onProgress`, has thrown. */
   async load(
     store: WorkloadStore,
     onProgress?: (loaded: number) => void,
@@ -88,7 +88,7 @@ export class Workload {
       }
     };
     const loaders = Math.min(atOnce, this.records);
-    await Promise.all(Array.from({ length: loaders }, loader));
+    await Promise.all(Array.from({ length: loaders }, loader)).finally(() => (next = this.records));
   }
 
   draw(): RequestKind {
