@@ -2,6 +2,7 @@
 import type { Command } from 'commander';
 
 import { clausesOf, shellLine } from '../core/common/advice.js';
+import { escapeLine } from '../runtime/escapes.js';
 
 /** The options that select a cluster and a user. */
 const OF_TARGET = /^--(?:leader|server|data-dir|certs-dir|user|token-file|config)$/;
@@ -21,7 +22,7 @@ export function withClusterFlags(text: string, program: Command): string {
 /** Returns a warning as a label and a text for each line. Each remedy begins a line. */
 export function warningLines(warning: string): string[][] {
   const lines: string[] = [];
-  for (const clause of clausesOf(warning)) {
+  for (const clause of clausesOf(escapeLine(warning))) {
     const begins = lines.length === 0 || clause.endsWith('`') || lines.at(-1)!.endsWith('`');
     lines.push(begins ? clause : `${lines.pop()}; ${clause}`);
   }

@@ -132,7 +132,9 @@ type Rows = readonly (readonly string[])[];
  * Formats a table. Columns with only numbers are aligned right. If a line would exceed `mostWidth`,
  * the longest cells are cut, and end in `…`.
  */
-export function table(head: readonly string[], rows: Rows, mostWidth = Infinity): string {
+export function table(head: readonly string[], given: Rows, mostWidth = Infinity): string {
+  // A name that another process has chosen must not begin a row.
+  const rows = given.map((row) => row.map(escapeLine));
   const columns = head.map((title, index) => {
     const cells = rows.map((row) => row[index] ?? '');
     const numeric =

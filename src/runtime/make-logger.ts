@@ -22,7 +22,5 @@ export function makeLogger(level: LogLevel, format: 'text' | 'json', name: strin
 function asText({ level, time, name, msg, ...rest }: LogLine): string {
   const label = pino.levels.labels[Number(level)] ?? String(level);
   const more = Object.entries(rest).map(([key, value]) => ` ${key}=${JSON.stringify(value)}`);
-  // A message may quote another process, which must not be able to forge a line.
-  const message = String(msg).replace(/\p{Cc}/gu, ' ');
-  return `${String(time)} ${label} ${String(name)}: ${message}${more.join('')}`;
+  return `${String(time)} ${label} ${String(name)}: ${String(msg)}${more.join('')}`;
 }

@@ -1,4 +1,5 @@
 // Text from files, and from the cluster, never reaches a terminal unescaped.
+import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -7,8 +8,11 @@ import { PassThrough } from 'node:stream';
 
 import { expect, jest, test } from '@jest/globals';
 
+import { warningLines } from '../../src/cli/advice.js';
 import { CommandError } from '../../src/cli/exit-code.js';
 import { Output } from '../../src/cli/output.js';
+import { shellLine } from '../../src/core/common/advice.js';
+import { escapeLine } from '../../src/runtime/escapes.js';
 import { makeLogger } from '../../src/runtime/make-logger.js';
 import { kvsClient } from './support.js';
 
@@ -36,6 +40,30 @@ test.each<[string, (output: Output) => unknown]>([
     expect(text).toMatch(HARMLESS);
     expect(text).not.toMatch(/^forged/m);
   }
+});
+
+test('a cell or a warning cannot begin a line', async () => {
+  const zone = 'a\nforged';
+  const rows = [[zone], ...warningLines(`zone ${zone} is full`)];
+  const table = (output: Output) => output.result({}, output.table(['ZONE'], rows.slice(0, 1)));
+  expect(await printed(table, false, false)).not.toMatch(/^forged/m);
+  expect(rows.slice(1).join()).not.toContain('\n');
+});
+
+test('a shell reads each word of a printed command as it was', () => {
+  const words = ['', 'a b', "it's", '$HOME', '*', '~', '`id`', 'a\n', '\\', 'ü\u200cb', HOSTILE];
+  const line = escapeLine(shellLine(words));
+  expect(line).not.toContain('`');
+  const read = execFileSync('bash', ['-c', `printf '%s\\0' ${line}`], { encoding: 'utf8' });
+  expect(read.split('\0').slice(0, -1)).toEqual(words);
+});
+
+test('a log in text keeps the line ends of a message, as escapes', () => {
+  const write = jest.spyOn(process.stderr, 'write').mockReturnValue(true);
+  makeLogger('info', 'text', 'kvs').warn('cannot open a\nb\tc');
+  const text = write.mock.calls.join('');
+  write.mockRestore();
+  expect(text).toMatch(/^.*cannot open a\\nb\tc\n$/);
 });
 
 test('programs get the exact values', async () => {

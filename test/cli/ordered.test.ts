@@ -120,6 +120,23 @@ describe('watch', () => {
     expect(linesOf(json)).toMatchObject([{ value: '81', previous: 'h' }, { value: '81' }]);
   });
 
+  test('--exec gets the exact key, and does not run for one that no variable can hold', async () => {
+    const keys = [Buffer.from('C:\\new\tline\n'), Buffer.from([0xff])];
+    const changes = async function* (): AsyncGenerator<unknown> {
+      await Promise.resolve();
+      yield { token: '6', changes: keys.map((key) => ({ ...PORT, key })) };
+    };
+    const given: unknown[] = [];
+    const runProgram: Surroundings['runProgram'] = (_, { env }) => {
+      given.push(env['KVS_WATCH_KEY']);
+      return Promise.resolve(0);
+    };
+    const args = ['watch', '--exec', 'reload'];
+    expect((await inConfig(args, { watch: changes }, { runProgram })).code).toBe(1);
+    await inConfig([...args, '--key-format', 'hex'], { watch: changes }, { runProgram });
+    expect(given).toEqual([String(keys[0]), ...keys.map((key) => key.toString('hex'))]);
+  });
+
   test('--exec runs a command for each change, until one fails', async () => {
     const runs: unknown[] = [];
     const runProgram: Surroundings['runProgram'] = (argv, { env, input = [] }) => {
@@ -405,6 +422,7 @@ get 'a b'
     '\nput a',
     '\nput a "b',
     '\ndel a --prefx',
+    '\ndel "" --prefix',
     '\n\n\nget a',
   ])('%j is refused before connecting', async (stdin) => {
     expect(await inConfig(['txn'], {}, { stdin })).toMatchObject({ code: 2, targets: [] });

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 
 import { type Command, Option } from 'commander';
 
+import { commandText } from '../../core/common/advice.js';
 import type { KvsClient, Permission, User } from '../../client/index.js';
 import { DEFAULT_NAMESPACE } from '../../core/view/namespace.js';
 import { tokenIdOf } from '../../core/view/access.js';
@@ -206,7 +207,8 @@ async function revokeToken(session: Session, name: string, { id }: { id?: string
     const text = `${id === undefined ? 'all tokens' : `token ${id}`} of ${name} revoked`;
     await session.output.result({ name, ...only, revoked: true, epoch }, text);
     session.output.note(
-      `${name} keeps its permissions; \`kvs-client user revoke ${name} --all\` removes them`,
+      `${name} keeps its permissions; ` +
+        `${commandText('kvs-client user revoke', name, '--all')} removes them`,
     );
   });
 }

@@ -1,7 +1,10 @@
+import { isUtf8 } from 'node:buffer';
+
 import { type Command, Option } from 'commander';
 
 import type { AfterRevision, KvsError, Range, WatchOptions as Wanted } from '../../client/index.js';
 import type { DetailedEvent } from '../../client/internal.js';
+import { shellLine } from '../../core/common/advice.js';
 import type { Session } from '../session.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { rangeOf } from '../key-range.js';
@@ -226,11 +229,11 @@ async function printEvent(session: Session, event: WatchEvent): Promise<void> {
 }
 
 async function runFor(session: Session, command: string, event: WatchEvent): Promise<void> {
-  const { key, value, version, token, before } = event;
+  const { key, value, version, token } = event;
   const { runProgram, interrupted } = session.surroundings;
   const input = value ?? Buffer.alloc(0);
   const env = {
-    KVS_WATCH_KEY: session.keyText(key),
+    KVS_WATCH_KEY: variableOf(session, event),
     KVS_WATCH_TYPE: value === null ? 'delete' : 'set',
     KVS_WATCH_VERSION: String(version),
     KVS_WATCH_TOKEN: token,
@@ -244,7 +247,20 @@ async function runFor(session: Session, command: string, event: WatchEvent): Pro
   session.endsItself = false;
   if (code === 0 || interrupted.aborted) return;
   const what = `the --exec command exited with code ${code} for the key "${session.keyText(key)}"`;
-  const how = before === '' ? '--snapshot' : `--from ${before}`;
-  const hint = `to process this change again, watch with ${how}`;
+  throw new CommandError('COMMAND_FAILED', what, howToRepeat(event), Exit.Refused);
+}
+
+/** Returns the exact key, in the format of `--key-format`. Throws if no variable can hold it. */
+function variableOf(session: Session, event: WatchEvent): string {
+  const { key } = event;
+  if (session.keyFormat !== 'text') return session.keyText(key);
+  if (isUtf8(key) && !key.includes(0)) return key.toString();
+  const what = `the key "${session.keyText(key)}" is not text, so KVS_WATCH_KEY cannot hold it`;
+  const hint = `${howToRepeat(event)} and --key-format hex`;
   throw new CommandError('COMMAND_FAILED', what, hint, Exit.Refused);
+}
+
+function howToRepeat({ before }: WatchEvent): string {
+  const how = before === '' ? '--snapshot' : shellLine(['--from', before]);
+  return `to process this change again, watch with ${how}`;
 }
