@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer';
 import { performance } from 'node:perf_hooks';
 
+import { shellLine } from '../core/common/advice.js';
 import { BUILD } from '../core/common/build.js';
 import type { Ordinal } from '../core/common/ids.js';
 import {
@@ -341,7 +342,8 @@ function haltError(why: Halt, store: string, { view, movedTo }: StoreRecord): Kv
       return KvsError.ofProcess(
         'VIEW_MOVED',
         `the configuration of ${cluster} has moved from ${store} to ${movedTo}`,
-        `start with --view-store ${movedTo}; if the move was interrupted, add --move-from ${store}`,
+        `start with --view-store ${shellLine([movedTo ?? ''])}; if the move was interrupted, add ` +
+          `--move-from ${shellLine([store])}`,
       );
     case 'foreign':
       return KvsError.ofProcess(

@@ -2,6 +2,7 @@ import { mkdir, mkdtemp, readdir, rename, stat } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import process from 'node:process';
 
+import { shellLine } from '../core/common/advice.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Logger } from '../runtime/logger.js';
 import { moveView } from '../viewstore/move.js';
@@ -88,7 +89,8 @@ async function refuseWritable(store: string, path: string): Promise<void> {
   if (own === undefined) return;
   const found = await stat(path);
   if ((found.mode & 0o022) !== 0 || (found.uid !== own && found.uid !== 0)) {
-    const hint = `run \`chown -R ${own} ${store}; chmod -R go-w ${store}\``;
+    const directory = shellLine([resolve(store)]);
+    const hint = `run \`chown -R ${own} ${directory}; chmod -R go-w ${directory}\``;
     throw insecure(store, `other users may write to ${path}`, hint);
   }
   if (!found.isDirectory() || (found.mode & 0o011) === 0) return;

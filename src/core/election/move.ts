@@ -1,3 +1,4 @@
+import { shellLine } from '../common/advice.js';
 import type { StoreRecord } from './record.js';
 
 /** A view store and its present record. */
@@ -43,7 +44,8 @@ export function nextMoveStep(from: Place, to: Place, random: number): MoveStep {
   if (isThere) return { kind: 'done' };
   const last = to.record.movedTo !== '' && mark > moves ? to : from;
   if (last === to || movedTo !== to.name) {
-    const hint = `use --view-store ${last.record.movedTo} --move-from ${last.name}`;
+    const options = ['--view-store', last.record.movedTo, '--move-from', last.name];
+    const hint = `use ${shellLine(options)}`;
     return refused(`the cluster has moved from ${last.name} to ${last.record.movedTo}`, hint);
   }
   if (mark + 1 !== moves) {
