@@ -356,10 +356,18 @@ test.each([
   ['omits the least possible move with shards', 1, 2, 'moved 4 replicas, 9 records'],
 ])('`rebalance wait` %s', async (_, replicasLeast, shard, expected) => {
   const members = [{ ...status.members[0]!, member: { ...member(1, MemberState.Up), shard } }];
-  const viewChange = { ...status.viewChange!, phase: 'idle' };
+  const viewChange = { ...status.viewChange!, phase: 'idle', replicasMoved: 4 };
   const lastMove = { replicasMoved: 4, replicasLeast, recordsMoved: 9, elapsedMs: 100 };
   const fakes = { status: { ...status, members, viewChange, lastMove } };
   expect((await kvsClient(['rebalance', 'wait'], fakes)).stdout).toContain(expected);
+});
+
+test('`rebalance wait` omits a move after which a server has restarted', async () => {
+  const viewChange = { ...status.viewChange!, phase: 'idle', replicasMoved: 0 };
+  const lastMove = { replicasMoved: 4, replicasLeast: 4, recordsMoved: 9, elapsedMs: 100 };
+  const fakes = { status: { ...status, viewChange, lastMove } };
+  const { stdout } = await kvsClient(['rebalance', 'wait', '-o', 'json'], fakes);
+  expect(Object.keys(JSON.parse(stdout))).toEqual(['epoch', 'servers']);
 });
 
 test.each(['idle', 'waiting'])('JSON has no counts of a former change when %s', async (phase) => {

@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
 
 import type { Command } from 'commander';
 
@@ -30,7 +31,8 @@ export function addWaitCommand(rebalance: Command, session: Session): void {
 }
 
 async function wait(session: Session, wanted: number): Promise<void> {
-  let last = await firstStatus(session);
+  const first = await firstStatus(session);
+  let last = first;
   await follow(session, 'rebalance:', (answer) => {
     last = answer;
     const up = serversIn(answer);
@@ -42,7 +44,11 @@ async function wait(session: Session, wanted: number): Promise<void> {
     return slow === undefined ? null : `waiting for server ${slow.ordinal}, which is slow`;
   });
   if (session.surroundings.interrupted.aborted) return;
-  const { epoch, lastMove } = last;
+  const { epoch, viewChange } = last;
+  // After a restart, the last change is one in which a server has only caught up.
+  const isRecent =
+    (viewChange?.replicasMoved ?? 0) > 0 || !isDeepStrictEqual(first.lastMove, last.lastMove);
+  const lastMove = isRecent ? last.lastMove : undefined;
   const servers = serversIn(last);
   const moved = lastMove === undefined ? '' : `; ${movedLine(lastMove, last.members)}`;
   await session.output.result(

@@ -54,6 +54,8 @@ export class RebalanceProgress {
   private formerMove: FinishedMove | undefined;
   /** What earlier changes have moved for the same plan. A slow learner finishes a change early. */
   private earlier = NO_MOVE;
+  /** False while the view has only a change from before the start of this view leader. */
+  private hasRun = false;
   private hasAdvanced = true;
   private advancedMs = 0;
   private tickedMs = Infinity;
@@ -72,8 +74,12 @@ export class RebalanceProgress {
     return this.draft.change;
   }
 
-  /** The last change that placed replicas. A server that only catches up places none. */
+  /**
+   * The last change that placed replicas under this view leader. A server that only catches up
+   * places none.
+   */
   get lastMove(): FinishedMove | undefined {
+    if (!this.hasRun) return undefined;
     return this.runs || this.draft.change.replicasMoved === 0 ? this.formerMove : this.total;
   }
 
@@ -256,6 +262,7 @@ export class RebalanceProgress {
       if (row.before.length > 0) draft.setRow(row, { ...row, sets: false, before: [] }, '');
     }
     if (!this.runs) return;
+    this.hasRun = true;
     draft.setChange({ ...change, phase: ChangePhase.Done });
     // The change is not done yet, because the former copies are dropped afterwards.
     const what = change.cancelled ? 'is cancelled:' : 'has sent';
@@ -312,6 +319,8 @@ export class RebalanceProgress {
         planned += buckets;
       }
     }
+    // A server that changes its shard keeps its number of replicas, but must exchange them all.
+    if (this.draft.parameters.policy === 'shards') return { planned, least: planned };
     const least = Array.from(lacking.values()).reduce((sum, lack) => sum + Math.max(0, lack), 0);
     return { planned, least };
   }

@@ -135,6 +135,8 @@ describe('a cluster of shards', () => {
     expect(harness.leader.shards.addMember(3, 'id 7')).toEqual({ ok: true });
     settle(harness);
     expect(shardsOf(harness)[6]).toBe(3);
+    const { replicasMoved, replicasLeast } = harness.view.change;
+    expect([replicasMoved > 0, replicasLeast]).toEqual([true, replicasMoved]);
     for (const [bucket, { replicas }] of harness.view.rows.entries()) {
       expect(replicas.includes(7)).toBe(3 * bucket >= 2 * harness.view.rows.length);
     }

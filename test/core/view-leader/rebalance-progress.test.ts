@@ -82,6 +82,15 @@ describe('a counted view change (V4)', () => {
     });
   });
 
+  test('is not reported by a view leader that has started after its end', () => {
+    const harness = planned();
+    start(harness);
+    harness.finish();
+    const again = harness.restart();
+    again.pass(1000);
+    expect(again.leader.status(again.now).lastMove).toBeUndefined();
+  });
+
   test('is reported as a whole if a slow server has interrupted it', () => {
     const harness = founded(4, { slowAfterMs: 40 });
     harness.kill(4);
