@@ -1,7 +1,9 @@
-// `kvs-client call` and `kvs-client shell` on real processes.
+// `kvs-client call`, `shell`, `bench` and the totals of `status` on real processes.
 import { expect, jest, test } from '@jest/globals';
 
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { sharedCluster, unique } from '../support/shared-cluster.js';
+import { clientOf, startCluster } from './support.js';
 
 jest.setTimeout(120_000);
 
@@ -24,4 +26,28 @@ test('call reaches every service by reflection; shell runs lines on one connecti
     expect.objectContaining({ found: true, value: 'aGVsbG8=' }),
     expect.objectContaining({ bucket_count: expect.any(Number) }),
   ]);
+});
+
+test('bench changes no key that it did not create, and deletes its own', async () => {
+  const cluster = await sharedCluster();
+  const [kvs, prefix] = [await clientOf(cluster), unique('key')];
+  const own = kvs.text(prefix);
+  const keys = ['0', '00', '000', 'bench-'];
+  await own.setr(keys.map((key) => ({ key, value: 'mine' })));
+  const options = ['--prefix', prefix, '--records', '50', '--duration', '100ms', '--workload', 'd'];
+  expect(await cluster.client(['bench', ...options])).toMatchObject({ code: 0 });
+  expect(await own.scan().toArray()).toMatchObject(keys.map((key) => ({ key, value: 'mine' })));
+});
+
+test('the totals of records count neither deleted keys nor the history', async () => {
+  const kvs = await clientOf(await startCluster(1));
+  await kvs.admin.namespaces.create('config', { kind: 'ordered' });
+  const config = kvs.namespace('config');
+  await config.setr(Array.from('abcde', (key) => ({ key, value: '' })));
+  await config.clear({ end: 'd' });
+  await kvs.set('hashed', '');
+  await waitFor('totals of 3 records', 30_000, async () => {
+    const { records, servers } = await kvs.admin.status();
+    return records === 3 && servers[0]?.records === 3;
+  });
 });

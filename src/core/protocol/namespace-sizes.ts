@@ -52,6 +52,25 @@ export function sizeIn(
   return { records, bytes };
 }
 
+/**
+ * Returns the number of rows that are no keys, for each bucket with an ordered namespace: those of
+ * deleted keys, the history and the leases.
+ */
+export function otherRows({ store, view }: Parameters<typeof sizeIn>[0]): Map<BucketId, number> {
+  const spaces = liveNamespaces(view);
+  const spread = spaces.filter(({ history }) => history === undefined);
+  const rows = new Map<BucketId, number>();
+  for (const { number } of spaces.filter(({ history }) => history !== undefined)) {
+    const bucket = bucketOf(keyIn(number, ''), view);
+    const keysOf = (namespace: number): number => store.countsIn(bucket, namespace).records;
+    const left =
+      rows.get(bucket) ??
+      spread.reduce((rest, one) => rest - keysOf(one.number), store.counts(bucket).records);
+    rows.set(bucket, left - keysOf(number));
+  }
+  return rows;
+}
+
 interface Part extends RecordCounts {
   readonly buckets: readonly BucketId[];
 }

@@ -10,7 +10,7 @@ import {
   type LogSize,
   type TransferCount,
 } from '../protocol/messages.js';
-import { logsOf, MOST_SIZES, sizeIn } from '../protocol/namespace-sizes.js';
+import { logsOf, MOST_SIZES, otherRows, sizeIn } from '../protocol/namespace-sizes.js';
 import { liveNamespaces } from '../view/namespace.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Replicas } from './replicas.js';
@@ -196,7 +196,9 @@ export class HeartbeatSender {
   private count({ all, primaries }: Replicas): void {
     const { store, now } = this.host;
     const totals = { records: 0, bytes: 0, primaryRecords: 0, highestVersion: 0 };
+    const others = otherRows(this.host);
     for (const { state } of all.values()) {
+      for (const bucket of state.buckets) totals.records -= others.get(bucket) ?? 0;
       totals.highestVersion = Math.max(totals.highestVersion, state.version);
       for (const counts of [state.counts(store), causalCounts(store, state.buckets)]) {
         totals.records += counts.records;
@@ -204,6 +206,7 @@ export class HeartbeatSender {
       }
     }
     for (const { state } of primaries) {
+      for (const bucket of state.buckets) totals.primaryRecords -= others.get(bucket) ?? 0;
       totals.primaryRecords += state.counts(store).records;
       totals.primaryRecords += causalCounts(store, state.buckets).records;
     }
@@ -232,9 +235,11 @@ export class HeartbeatSender {
       if (this.sizesEpoch > 0) this.reportedSizes.clear();
     }
     const news: BucketCount[] = [];
+    const others = otherRows(this.host);
     for (const bucket of Array.from(primaries).flatMap((primary) => primary.state.buckets)) {
       const [strong, causal] = [store.counts(bucket), store.counts(causalStore(bucket))];
-      const [records, bytes] = [strong.records + causal.records, strong.bytes + causal.bytes];
+      const records = strong.records + causal.records - (others.get(bucket) ?? 0);
+      const bytes = strong.bytes + causal.bytes;
       const told = this.told.get(bucket);
       if (told?.records === records && told.bytes === bytes) continue;
       const count = { bucket, records, bytes };
