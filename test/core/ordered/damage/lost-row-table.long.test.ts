@@ -37,7 +37,7 @@ const under = (start: string) => ({ start, end: `${start}~` });
 const removal = (start: string) =>
   transaction([{ type: 'delete', range: under(start), countOnly: true }]);
 const fill = (start: string, count: number, lease = 0) =>
-  transaction(Array.from({ length: count }, (_, at) => put(start + at, '', lease)));
+  transaction(Array.from({ length: count }, (_, at) => put(start + at, '1', lease)));
 const counting = (range = ALL): OrderedRequest => ({
   type: 'read',
   range,
