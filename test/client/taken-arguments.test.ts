@@ -2,6 +2,7 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 
 import { answerAt, type OrderedRequest } from '../../src/core/common/ordered.js';
+import { Code } from '../../src/core/common/codes.js';
 import { Result } from '../../src/core/common/operation.js';
 import { HashedStore } from '../../src/client/store/hashed-store.js';
 import { hashedWith, offline, orderedWith } from './offline.js';
@@ -50,7 +51,7 @@ test('options can be changed before a call has used them', async () => {
   const { kvs } = offline();
   jest.spyOn(HashedStore.prototype, 'ask').mockImplementation(async (_, __, value, parts, read) => {
     if (value !== null) lives.push(parts.ttlMs);
-    return read(Result.of({}));
+    return read(Result.of({ code: Code.Ok }));
   });
   const options = { ttlMs: 0 };
   const calls = [1000, 2000].map((ttlMs) => {
