@@ -1,10 +1,10 @@
 // Writes test/fixtures/NAME: what a build stores, and its .proto files. Later builds are tested
 // against them, so an existing folder is never replaced. Needs a build.
 //
-//   node scripts/fixtures.mjs [--name NAME] [--servers N] [--build CHECKOUT] [--then CHECKOUT]
+//   node scripts/fixtures.mjs [--name NAME] [--servers N] [--build CHECKOUT] [--later CHECKOUT]
 //
 // --build: the built checkout that writes the data; default: this one.
-// --then: one that continues with the data after a crash.
+// --later: one that continues with the data after a crash.
 import { Buffer } from 'node:buffer';
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
@@ -22,7 +22,7 @@ const { values: given } = parseArgs({
     name: { type: 'string', default: BUILD.name },
     servers: { type: 'string', default: '1' },
     build: { type: 'string', default: ROOT },
-    then: { type: 'string' },
+    later: { type: 'string' },
   },
 });
 const target = join(ROOT, 'test/fixtures', given.name);
@@ -157,12 +157,12 @@ await withClusters(async (create, directory) => {
   if (servers > 1) await cluster.servers[0].kill();
   await fillTagged(client, 'log');
   await client.close();
-  if (given.then === undefined) {
+  if (given.later === undefined) {
     const backup = ['--leader', cluster.leaderAddress, 'backup', join(folder, 'backup.kvs')];
     execFileSync(process.execPath, [join(installed, 'bin/kvs-client.js'), ...backup]);
   } else {
     await cluster.killAll();
-    const later = await install(given.then);
+    const later = await install(given.later);
     await startAll(cluster, cluster.daemons);
     client = await connectWith(later);
     await fillTagged(client, 'later');

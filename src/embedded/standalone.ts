@@ -139,7 +139,7 @@ function checkAlone(directory: string, view: View | null, server: DirectoryIdent
   );
 }
 
-/** Activates the newest protocol version. If a full disk prevents that, the next start tries again. */
+/** Activates the newest protocol version. After a refusal, the next start tries again. */
 async function finalize(leader: RunningViewLeader, log: Logger): Promise<void> {
   if (protocolOf(leader.advance()) === BUILD.newestProtocol) return;
   const answer = await leader.finalize();

@@ -88,8 +88,9 @@ async function checkCluster(storages: readonly Storage[]): Promise<View> {
   const missing = wanted.filter(({ id }) => !given.includes(id));
   if (view === undefined || missing.length > 0) {
     const names = missing.map(({ ordinal, address }) => `server ${ordinal} (${address})`);
+    const owners = names.join(' and of ') || 'a server';
     throw new NotMigrated(
-      `the data directory of ${names.join(' and of ') || 'a server'} is missing; no data was changed`,
+      `the data directory of ${owners} is missing; no data was changed`,
       'name the directories of all servers; if one is lost, start the former version, and run ' +
         '`kvs-client server remove` first',
     );

@@ -108,5 +108,5 @@ function howToMigrate(view: View | null, { directory, identity }: Storage): stri
     return isHere ? launch.dataDir : `DIRECTORY_OF_SERVER_${ordinal}`;
   });
   const command = commandText('kvs-server', '--migrate', own, ...paths);
-  return `stop all servers, mount or move their data directories to one machine, and run ${command}`;
+  return `stop all servers, mount or move their directories to one machine, and run ${command}`;
 }

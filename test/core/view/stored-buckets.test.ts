@@ -5,8 +5,19 @@ import { FORMATS } from '../../../src/core/common/formats.js';
 import { bucketInPool, bucketOfHashed } from '../../../src/core/view/key-location.js';
 
 const KEYS = [
-  ...['a', 'user:1', '{user:1}', '{user:1}/cart', 'x{user:1}y{z}', '{}{a}', '{a', '}a{', '{{a}}'],
-  ...['{"json":1}', '\xff\xff\0\x01a', '\xff\xff\0\x01{a}b', '\xff\xff\0{a}'],
+  'a',
+  'user:1',
+  '{user:1}',
+  '{user:1}/cart',
+  'x{user:1}y{z}',
+  '{}{a}',
+  '{a',
+  '}a{',
+  '{{a}}',
+  '{"json":1}',
+  '\xff\xff\0\x01a',
+  '\xff\xff\0\x01{a}b',
+  '\xff\xff\0{a}',
 ];
 const ORDERED = '\xff\xff\x80\x01{a}';
 

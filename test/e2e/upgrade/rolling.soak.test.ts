@@ -8,9 +8,10 @@ import { fileURLToPath } from 'node:url';
 
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
-import type { KvsClient, Namespace } from '../../../src/client/index.js';
+import type { connect, KvsClient, Namespace } from '../../../src/client/index.js';
 import { BUILD } from '../../../src/core/common/build.js';
 import { environment } from '../../../src/embedded/daemon.js';
+import type { open } from '../../../src/embedded/index.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import type { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
 import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
@@ -34,8 +35,8 @@ const FORMER_COMMIT = 'e6106958';
 const BUILD_MS = 1_200_000;
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url));
 let builds: string;
-let formerLibrary: typeof import('../../../src/client/index.js');
-let formerServer: typeof import('../../../src/embedded/index.js');
+let formerLibrary: { connect: typeof connect };
+let formerServer: { open: typeof open };
 
 beforeAll(async () => {
   builds = mkdtempSync(join(tmpdir(), 'kvs-builds-'));
