@@ -182,6 +182,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       const machine = new ViewLeader(settings, view, randomUUID(), performance.now(), isTakeover);
       machine.viewLeaders = () => gate.elected!.list().leaders.filter(isLive);
       machine.backlogMs = backlogClock();
+      const { replicas, minInSync } = options;
+      if (isGrowing(options, view)) machine.clusterSettings.change({ replicas, minInSync }, false);
       const driver = new LeaderDriver(machine, gate.elected!, hasSpace, guard);
       driver.reportUsages(() => [
         ...listener.usages(),
@@ -318,6 +320,15 @@ function advertised({ advertise, certsDir }: ViewLeaderOptions, bound: string): 
   return formatAddress(certsDir === undefined ? externalHost(hostname()) : hostname(), port);
 }
 
+/**
+ * True if an embedded store becomes a cluster. No operator has chosen its single copy, so the
+ * options apply, as in a new cluster. Only `kvs-server --leader` reports how it was started.
+ */
+function isGrowing({ standalone }: ViewLeaderOptions, view: View | null): boolean {
+  if (standalone !== undefined || view?.parameters.replicaCount !== 1) return false;
+  return view.members.size > 0 && view.members.values().every(({ launch }) => !launch);
+}
+
 /** Logs with what a tenure begins. */
 function logBegin(options: ViewLeaderOptions, store: string, view: View | null): void {
   const { log, given } = options;
@@ -327,5 +338,10 @@ function logBegin(options: ViewLeaderOptions, store: string, view: View | null):
   }
   log.info(`cluster ${view.clusterId} resumes from epoch ${view.epoch} in ${store}`);
   if (options.recover) log.info({ epoch: view.epoch }, view.reason);
-  for (const what of ignoredOptions(given, options, view.parameters)) log.warn(what);
+  const { replicas: replicaCount, minInSync } = options;
+  const settings = {
+    ...view.parameters,
+    ...(isGrowing(options, view) && { replicaCount, minInSync }),
+  };
+  for (const what of ignoredOptions(given, options, settings)) log.warn(what);
 }
