@@ -4,7 +4,6 @@ import { setFlagsFromString } from 'node:v8';
 
 import { InvalidArgumentError, Option, type OptionValues } from 'commander';
 
-import { commandText } from '../core/common/advice.js';
 import { WEIGHTS } from '../core/view-leader/registration.js';
 import type { Logger } from '../runtime/logger.js';
 import { ETCD_DEFAULTS } from '../server/etcd/settings.js';
@@ -275,8 +274,7 @@ async function runAndExit(task: Task, log: Logger): Promise<never> {
     log.info('now start the servers');
   } else {
     const { extract } = await import('../embedded/extract.js');
-    log.info(await extract(task.dataDir, task.extract));
-    log.info(`read them: ${commandText('kvs-client --data-dir', task.extract, 'scan')}`);
+    await extract(task.dataDir, task.extract, log);
   }
   process.exit(Exit.Done);
 }

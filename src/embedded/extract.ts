@@ -2,24 +2,25 @@ import { randomUUID } from 'node:crypto';
 import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 
+import { commandText } from '../core/common/advice.js';
 import { NO_RECORD } from '../core/election/record.js';
 import { loneView } from '../core/view/lone-view.js';
 import { bucketsIn, type View } from '../core/view/view.js';
+import { openStore } from '../leader/stores.js';
 import { KvsError } from '../runtime/kvs-error.js';
+import type { Logger } from '../runtime/logger.js';
 import { copyData, readIdentity } from '../storage/data-directory.js';
 import { StoppedServer } from '../storage/migration/stopped-server.js';
 import { systemCode } from '../storage/storage-error.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../storage/storage.js';
-import { LocalViewStore } from '../viewstore/local.js';
 import { encodeRecord } from '../viewstore/record-codec.js';
 import { LEADER, SERVER } from './fence.js';
 
 /**
  * Copies the data of a stopped server into the new embedded store `target`, and changes nothing in
- * `source`. The store is another cluster, so it cannot be taken for the server. Resolves to a line
- * that says what it has. Throws typed errors.
+ * `source`. The store is another cluster, so it cannot be taken for the server. Throws typed errors.
  */
-export async function extract(source: string, target: string): Promise<string> {
+export async function extract(source: string, target: string, log: Logger): Promise<void> {
   if ((await readIdentity(source)).clusterId === '') {
     throw refusal(
       `${source} is not the data directory of a server`,
@@ -33,11 +34,12 @@ export async function extract(source: string, target: string): Promise<string> {
   try {
     await copyData(source, join(target, SERVER));
     const view = await detach(join(target, SERVER));
-    const store = await LocalViewStore.open(join(target, LEADER));
+    const store = await openStore({ viewStore: join(target, LEADER) }, log);
     const record = encodeRecord({ ...NO_RECORD, stamp: randomUUID(), view, times: [view.atMs] });
-    await store.write(null, record).finally(() => store.close());
+    await store.write(null, record, new AbortController().signal).finally(() => store.close());
     const held = view.logs.values().filter(({ founded }) => founded === 0);
-    return `${target} has the server's copies of ${bucketsIn(held)} of ${view.rows.length} buckets`;
+    const read = commandText('kvs-client --data-dir', target, 'scan');
+    log.info(`copied ${bucketsIn(held)} of ${view.rows.length} buckets; to read them: ${read}`);
   } catch (error) {
     await rm(target, { recursive: true });
     throw error;
