@@ -33,7 +33,11 @@ export class CausalMoves {
       server.clock = clock;
       await this.eachMisplaced(server, ({ bucket, key }, to) => {
         const record = fromStored(server.store.get(bucket, key)!);
-        if (!this.wasRemoved(record, strongStore(bucket)) && this.add(record, to)) copied += 1;
+        // A tombstone outlasts the record on every in-sync replica. Another holder may lack the
+        // record only because a build with hash tags has put it into another bucket there.
+        const from = strongStore(bucket);
+        const isInSync = this.view.rows[from]?.replicas.includes(server.ordinal) === true;
+        if ((isInSync || !this.wasRemoved(record, from)) && this.add(record, to)) copied += 1;
       });
     }
     return copied;

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer';
 
-import { ballotEpoch, type BucketId } from '../../core/common/ids.js';
+import { ballotEpoch, type BucketId, type Key } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { isCausalStore } from '../../core/protocol/causal-record.js';
 import { committedWrites } from '../../core/protocol/entry.js';
@@ -8,7 +8,7 @@ import type { ReplicaState } from '../../core/replication/replica-state.js';
 import { hasBucket } from '../../core/view/bucket-spans.js';
 import type { LogRow, View } from '../../core/view/view.js';
 import type { StoredKey } from '../engine/stored-rows.js';
-import { moveOf, OPENING_BRACE } from './key-move.js';
+import { type KeyMove, moveOf, OPENING_BRACE } from './key-move.js';
 import { NotMigrated } from './placement-check.js';
 import type { StoppedServer } from './stopped-server.js';
 
@@ -61,12 +61,10 @@ export class HashedMoves {
     for (const server of this.servers) {
       const visit = ({ bucket, key }: StoredKey): void => {
         const move = isCausalStore(bucket) ? null : moveOf({ bucket, key }, this.view.parameters);
-        if (move === null || this.sourceOf(move.from).server !== server) return;
-        // A build with hash tags may have replayed a later write into the new bucket, but here.
-        const stray = this.isBehind(server, move.to) ? undefined : server.store.get(move.to, key);
-        const record = stray ?? server.store.get(move.from, key);
+        if (move === null) return;
         const { store } = this.sourceOf(move.to).server;
-        if (record === undefined || store.get(move.to, key) !== undefined) return;
+        const record = store.get(move.to, key) ? undefined : this.recordOf(key, move);
+        if (record === undefined) return;
         store.put(move.to, record);
         copied += 1;
       };
@@ -75,22 +73,38 @@ export class HashedMoves {
     return copied;
   }
 
+  /**
+   * Returns the newest record of a key that the source of its new bucket lacks. A build with hash
+   * tags may have replayed a write of the former log into the new bucket, on the replicas of that
+   * log. It has then deleted the row on those that do not hold the new bucket.
+   */
+  private recordOf(key: Key, { from, to }: KeyMove): StoredRecord | undefined {
+    const { server: former } = this.sourceOf(from);
+    const holders = this.servers.filter((one) => one === former || this.isHeld(one, to));
+    const strays = holders.flatMap((one) => {
+      return this.isBehind(one, to) ? [] : (one.store.get(to, key) ?? []);
+    });
+    return strays[0] ?? former.store.get(from, key);
+  }
+
+  private isHeld({ state }: StoppedServer, bucket: BucketId): boolean {
+    return state.logs.has(this.view.rows[bucket]?.log ?? -1);
+  }
+
   /** Deletes the misplaced records, and gives each replica the records and state of its source. */
   async align(): Promise<void> {
     const { servers, view } = this;
-    const isHeld = ({ state }: StoppedServer, bucket: BucketId): boolean =>
-      state.logs.has(view.rows[bucket]?.log ?? -1);
     for (const server of servers) {
       await server.eachKey(({ bucket, key }) => {
         if (isCausalStore(bucket)) return;
         const isMisplaced = moveOf({ bucket, key }, view.parameters)?.from === bucket;
-        if (isMisplaced || !isHeld(server, bucket)) return server.store.remove(bucket, key);
+        if (isMisplaced || !this.isHeld(server, bucket)) return server.store.remove(bucket, key);
         const source = this.sourceOf(bucket).server;
         if (source !== server) {
           if (source.store.get(bucket, key) === undefined) server.store.remove(bucket, key);
           return;
         }
-        for (const other of servers.filter((one) => one !== server && isHeld(one, bucket))) {
+        for (const other of servers.filter((one) => one !== server && this.isHeld(one, bucket))) {
           const record = server.store.get(bucket, key)!;
           if (!isEqual(record, other.store.get(bucket, key))) other.store.put(bucket, record);
         }
