@@ -179,7 +179,7 @@ function emptiedInside(value: object): string {
     for (let at = 0; at < value.length && lost === ''; at += 1) lost = emptiedIn(value[at], at);
     return lost;
   }
-  if (value.constructor !== Object && hidesContent(value)) {
+  if (Object.getPrototypeOf(value) !== Object.prototype && hidesContent(value)) {
     return `an object of type ${typeOf(value)}`;
   }
   for (const name in value) {
@@ -189,10 +189,16 @@ function emptiedInside(value: object): string {
 }
 
 function hidesContent(value: object): boolean {
-  if (isRecord(value) || types.isBoxedPrimitive(value)) return false;
+  if (types.isBoxedPrimitive(value)) return false;
   // The fields that these three may have are not their content.
   if (types.isMap(value) || types.isSet(value) || types.isNativeError(value)) return true;
-  return Object.keys(value).length === 0;
+  if (Object.keys(value).length > 0) return false;
+  if (!isRecord(value)) return true;
+  // An instance without fields is empty, unless its class has getters, as for private fields.
+  const inherited = Object.getOwnPropertyDescriptors<object>(Object.getPrototypeOf(value) ?? {});
+  return Object.entries(inherited).some(([name, { get, enumerable }]) => {
+    return enumerable === true || (get !== undefined && name !== '__proto__');
+  });
 }
 
 function undecodable(key: Key, expected: string): KvsError {

@@ -159,12 +159,6 @@ export const CLEARED: ArgumentCheck = (value) => {
   };
 };
 
-/** No variable can empty the literal `{}`, so a transaction also accepts that for all keys. */
-const DELETED: ArgumentCheck = (value) =>
-  isRecord(value) && Object.keys(value).length === 0 && range(value) === null
-    ? null
-    : CLEARED(value);
-
 export const SCAN_OPTIONS = fields<ScanOptions & AtRevision>({
   ...CALL,
   limit: COUNT,
@@ -247,7 +241,7 @@ const ACTIONS = Object.entries({
   set: { set: BYTES, value: ANY, lease, ttlMs: TTL_MS, previous: IS_SET },
   add: { add: BYTES, amount: optional(AMOUNT) },
   delete: { delete: BYTES, previous: IS_SET },
-  deleteAll: { deleteAll: DELETED, previous: IS_SET },
+  deleteAll: { deleteAll: CLEARED, previous: IS_SET },
 }).map(([name, kinds]) => [name, fenced(fields<object>(kinds))] as const);
 
 const ACTION: ArgumentCheck = (value) => {

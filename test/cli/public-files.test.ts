@@ -228,6 +228,19 @@ async function refusalOf(bytes: Buffer | string, options?: FileOptions) {
 }
 
 describe('files of the public', () => {
+  test('a byte order mark of UTF-8 contradicts another encoding', async () => {
+    const refusal = await refusalOf('\ufeffname,id\nZoë,1\n', { encoding: 'windows-1252' });
+    expect(refusal.code).toBe('BAD_FILE');
+  });
+
+  test('a title may begin with a bracket', async () => {
+    expect(await rowsOf('[2027] staff\nid,name\n1,Ann\n')).toHaveLength(1);
+  });
+
+  test('no field of a wrapped list is offered as the key', async () => {
+    expect((await refusalOf('{"data":[{"id":1},{"id":2}]}')).text).not.toContain('data.0');
+  });
+
   test.each(ACCEPTED)('%s', async (_name, bytes, options, key, value) => {
     const rows = await rowsOf(bytes, options);
     const [first] = rows;

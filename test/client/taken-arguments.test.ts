@@ -62,12 +62,21 @@ test('options can be changed before a call has used them', async () => {
   expect(lives).toEqual([1000, 2000]);
 });
 
+class Point {
+  readonly #x = 1;
+  get x(): number {
+    return this.#x;
+  }
+}
+
 test.each<[string, unknown]>([
   ['a Map', new Map([['a', 1]])],
   ['a Set in an object', { roles: new Set(['admin']) }],
   ['an Error with a code', [Object.assign(new Error('lost'), { code: 'E' })]],
   ['a promise', { user: Promise.resolve(1) }],
   ['a RegExp', /a/],
+  ['an object with only getters', { point: new Point() }],
+  ['an object with only inherited fields', Object.create({ a: 1 })],
   ['an ArrayBuffer', new ArrayBuffer(4)],
   ['URLSearchParams', new URLSearchParams('a=1')],
   ['NaN', { sum: Number.NaN }],
@@ -93,20 +102,23 @@ test('a JSON handle stores what JSON can express', async () => {
   expect(sent).toEqual([Buffer.from(JSON.stringify(value))]);
 });
 
-test.each([{ prefix: '' }, { prefix: Buffer.alloc(0) }, { start: '', end: '' }, { all: false }])(
-  'neither clear nor deleteAll takes %j for all keys',
-  async (given) => {
-    const [{ config, requests }, range] = [ordered(), given as { prefix: string }];
-    await expect(config.clear(range)).rejects.toMatchObject({ code: 'INVALID' });
-    const deleting = config.transact({ do: [{ deleteAll: range }] });
-    await expect(deleting).rejects.toMatchObject({ code: 'INVALID' });
-    expect(requests).toEqual([]);
-  },
-);
+test.each([
+  {},
+  { prefix: '' },
+  { prefix: Buffer.alloc(0) },
+  { start: '', end: '' },
+  { all: false },
+])('neither clear nor deleteAll takes %j for all keys', async (given) => {
+  const [{ config, requests }, range] = [ordered(), given as { prefix: string }];
+  await expect(config.clear(range)).rejects.toMatchObject({ code: 'INVALID' });
+  const deleting = config.transact({ do: [{ deleteAll: range }] });
+  await expect(deleting).rejects.toMatchObject({ code: 'INVALID' });
+  expect(requests).toEqual([]);
+});
 
 test('deleteAll deletes all keys if the program says so', async () => {
   const { config, requests } = ordered();
-  await config.transact({ do: [{ deleteAll: { all: true } }, { deleteAll: {} }] });
+  await config.transact({ do: [{ deleteAll: { all: true } }] });
   const step = { type: 'delete', range: { start: '', end: '' } };
-  expect(requests).toMatchObject([{ success: [step, step] }]);
+  expect(requests).toMatchObject([{ success: [step] }]);
 });

@@ -43,7 +43,11 @@ const OTHERS: readonly (readonly [string | RegExp, string, string])[] = [
   ['SQLite format 3', 'a SQLite database', 'export the table as CSV'],
   [/^\s*<(?:!|\?|html)/i, 'an HTML or XML document', 'download the data itself, as CSV or NDJSON'],
   [/^\s*\{\s*"type"\s*:\s*"FeatureCollection"/, 'GeoJSON', 'use `jq -c ".features[]" FILE`'],
-  [/^\s*\[\s*(?:[[\]{"\d-]|$)/, 'one JSON array', 'write one object per line: `jq -c ".[]" FILE`'],
+  [
+    /^\s*\[\s*(?:[[\]{"]|-?\d[\d.]*\s*,|$)/,
+    'one JSON array',
+    'write one object per line: `jq -c ".[]" FILE`',
+  ],
 ];
 
 /** Returns the format and the text of a file's beginning. Throws if the format is unsupported. */
@@ -59,6 +63,9 @@ export function kindOf(head: Buffer, options: FileOptions): { format: Format; te
   }
   if (format === undefined) refuseOthers(head.toString('latin1', 0, 4096));
   const text = decoderOf(options)(head);
+  if (head.toString('utf8', 0, 3) === '\ufeff' && text !== decoderOf({})(head)) {
+    throw badFile('the file begins with the byte order mark of UTF-8', 'leave out --encoding');
+  }
   if (text.includes('\0')) {
     throw badFile('the file is not text', 'if it is UTF-16, add --encoding utf-16le');
   }

@@ -91,9 +91,11 @@ function keyPathOf(head: string, options: FileOptions): string {
   if (key !== undefined && (paths.includes(key) || objects.some((one) => keyAt(one, key)))) {
     return key;
   }
+  // A field within a list of records would store the whole list under the key of its first one.
+  const offered = paths.filter((path) => !path.includes('.0.'));
   const hint =
     'each line is one record, so name the field of its key with --key' +
-    (paths.length > 0 ? `: ${shortened(paths.join(', '))}` : '') +
+    (offered.length > 0 ? `: ${shortened(offered.join(', '))}` : '') +
     '; if a field has the list of records, use `jq -c ".FIELD[]" FILE`';
   throw noKey('field', options, firstLineOf(head), hint);
 }

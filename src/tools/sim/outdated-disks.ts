@@ -89,6 +89,7 @@ export class OutdatedDisks {
       this.isWriting = true;
       for (const host of this.members) this.snapshot(host);
       for (let events = random.whole(1, 6); events > 0; events -= 1) this.disturb();
+      if (random.chance(0.25)) this.writeOnceAfterSnapshots();
       const isSound = this.goBack();
       this.isWriting = false;
       this.judge(isSound);
@@ -118,6 +119,15 @@ export class OutdatedDisks {
     this.pass(random.pick([20, 300, 1500, 4000]));
   }
 
+  /** Then the snapshots lack only an entry that no later one shows as committed. */
+  private writeOnceAfterSnapshots(): void {
+    this.isWriting = false;
+    this.pass(WITNESSED_MS);
+    this.snapshots.clear();
+    for (const host of this.members) this.snapshot(host);
+    this.write();
+  }
+
   private restartLeader(afterMs: number): void {
     const { world } = this;
     world.leader.crash();
@@ -136,7 +146,7 @@ export class OutdatedDisks {
     this.pass(WITNESSED_MS);
     const witnessedMs = clock.now;
     const holders = new Map(this.writes.map((write) => [write, this.holdersOf(write)]));
-    this.isWriting = random.chance(0.5);
+    this.isWriting &&= random.chance(0.5);
     this.pass(WITNESSED_MS);
     const restored = members.filter((host) => this.snapshots.has(host) && random.chance(0.6));
     const stopped = members.filter((host) => restored.includes(host) || random.chance(0.8));
@@ -165,6 +175,8 @@ export class OutdatedDisks {
       clock.after(delayMs + random.between(0, 300), () => host.start());
       return host.up ? 0 : delayMs;
     });
+    // A join can take the place of a server that is late.
+    if (random.chance(0.3)) world.hosts.at(-1)!.start();
     this.pass(Math.max(...delays, losesLeader ? 5000 : 0) + 1500);
     for (const host of members) host.start();
     return restored.length === 0 || (isSound && !losesLeader);

@@ -245,7 +245,7 @@ test('a reader may read and watch its keys, and a writer may write them', async 
     'grant a lease': () => reader.lease(1000),
     compact: () => reader.compact(1),
     'write another key': () => writer.set('db/password', ''),
-    'delete everything': () => writer.transact({ do: [{ deleteAll: {} }] }),
+    'delete everything': () => writer.transact({ do: [{ deleteAll: { all: true } }] }),
     'read as a writer': () => writer.get('web/port'),
     'compact as the writer of a part': () => writer.compact(1),
   };
