@@ -1,10 +1,11 @@
 import { randomUUID } from 'node:crypto';
 import { mkdir, rm } from 'node:fs/promises';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 
 import { commandText } from '../core/common/advice.js';
 import { NO_RECORD } from '../core/election/record.js';
 import { loneView } from '../core/view/lone-view.js';
+import { liveNamespaces } from '../core/view/namespace.js';
 import { bucketsIn, type View } from '../core/view/view.js';
 import { openStore } from '../leader/stores.js';
 import { KvsError } from '../runtime/kvs-error.js';
@@ -37,13 +38,29 @@ export async function extract(source: string, target: string, log: Logger): Prom
     const store = await openStore({ viewStore: join(target, LEADER) }, log);
     const record = encodeRecord({ ...NO_RECORD, stamp: randomUUID(), view, times: [view.atMs] });
     await store.write(null, record, new AbortController().signal).finally(() => store.close());
-    const held = view.logs.values().filter(({ founded }) => founded === 0);
-    const read = commandText('kvs-client --data-dir', target, 'scan');
-    log.info(`copied ${bucketsIn(held)} of ${view.rows.length} buckets; to read them: ${read}`);
+    for (const line of adviceFor(target, view)) log.info(line);
   } catch (error) {
     await rm(target, { recursive: true });
     throw error;
   }
+}
+
+function adviceFor(target: string, view: View): string[] {
+  const { logs, rows } = view;
+  const held = bucketsIn(logs.values().filter(({ founded }) => founded === 0));
+  const inStore = (...words: string[]): string =>
+    commandText('kvs-client --data-dir', target, ...words);
+  const names = liveNamespaces(view).map(({ name }) => name);
+  const file = `${resolve(target)}.kvs`;
+  const rest = '; the others may have lost writes, too, so a transaction can be incomplete';
+  return [
+    `copied ${held} of ${rows.length} buckets${held < rows.length ? rest : ''}`,
+    `to read them: ${inStore('-n', 'default', 'scan')}; the namespaces are ${names.join(', ')}`,
+    'to add the keys that the cluster lacks, also those that it has deleted since: ' +
+      `${inStore('backup', file)}, and then in the cluster ` +
+      commandText('kvs-client restore', file, '--existing', 'keep'),
+    'a key that both have keeps its value in the cluster, so compare these, and set the right one',
+  ];
 }
 
 /** Makes the server of this directory the only one of a new cluster, whose view it returns. */

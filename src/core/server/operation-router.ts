@@ -124,7 +124,8 @@ export class OperationRouter {
     if (to === undefined || to === host.self || member?.state !== MemberState.Up) {
       const why =
         to === host.self
-          ? 'the primary has restarted, and is checking with the replicas that it has all writes'
+          ? 'the primary has restarted, and is checking with the replicas that it has all writes' +
+            (row.mark ? ' (`kvs-client status` shows whether its disk is outdated)' : '')
           : `server ${to ?? '?'}, which holds the key, is down`;
       host.parking.add(request, operation, log, Code.Unavailable, why);
     } else if (operation.hops >= LIMITS.hops) {

@@ -453,8 +453,10 @@ export class NextView {
   private enterMarks(): void {
     const { logs, marks } = this;
     if (this.changedLogs.size === 0) return;
-    const marked = <Log extends EndingLog>({ mark: _, ...one }: Log): Log =>
-      ({ ...one, ...(marks.has(one.log) && { mark: marks.get(one.log) }) }) as Log;
+    const marked = <Log extends EndingLog>(row: Log): Log => {
+      const { mark: _, ...one } = row;
+      return { ...one, ...(marks.has(one.log) && { mark: marks.get(one.log) }) } as Log;
+    };
     for (const row of this.changedLogs.values().flatMap((log) => [logs.get(log) ?? []].flat())) {
       logs.set(row.log, { ...marked(row), ending: row.ending?.map(marked) ?? null });
     }

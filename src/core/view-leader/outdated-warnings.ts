@@ -17,8 +17,8 @@ export function keptWarning({ ordinal, keptBuckets, launch }: Member): string {
   return (
     `acknowledged writes are missing: the replicas of ${keptBuckets} buckets have continued from ` +
     `outdated disks, and server ${ordinal} keeps a copy with writes that they lack; to read that ` +
-    `copy, stop the server and run ${extract} on its machine, and then ` +
-    `${commandText('kvs-client --data-dir kept scan')}; to give it up: ${resumeText([ordinal])}`
+    `copy, stop the server and run ${extract} on its machine, which says how to continue; ` +
+    `to give the copy up, with the server started again: ${resumeText([ordinal])}`
   );
 }
 

@@ -170,6 +170,10 @@ function smallShards({ view, observed }: Account): string {
   );
 }
 
+function isTight({ replicas, floor }: LogRow): boolean {
+  return replicas.length === floor;
+}
+
 /** Says what the death of one server would stop now; '' if nothing, or if there is only one. */
 export function riskOf(account: Account): string {
   if (account.view.members.size < 2) return '';
@@ -184,7 +188,6 @@ export function riskOf(account: Account): string {
   };
   const alone = mostOfOne(({ replicas }) => replicas.length === 1);
   if (alone > 0) return `the failure of one server can make ${alone} buckets unavailable`;
-  const isTight = ({ replicas, floor }: LogRow): boolean => replicas.length === floor;
   const tight = mostOfOne(isTight);
   if (tight === 0) return '';
   const isLasting = rows.some((row) => isTight(row) && !account.observed.mayDegrade(row));

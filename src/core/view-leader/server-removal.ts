@@ -299,8 +299,9 @@ export class ServerRemoval {
     return { ...losses, discarded };
   }
 
-  private discardKept({ keptBuckets: _, ...member }: Member): void {
+  private discardKept(keeper: Member): void {
     const { draft } = this;
+    const { keptBuckets: _, ...member } = keeper;
     const reason = `the writes that server ${member.ordinal} has kept are given up`;
     draft.setMember({ ...member, resumedIn: draft.nextEpoch }, reason);
     // Its later writes get later ballots, so it keeps them if they are lost, too.
@@ -454,7 +455,7 @@ export class ServerRemoval {
 function lossesOf({ lost, older }: Pick<Removed, 'lost' | 'older'>, draft: NextView): string {
   const parts = older.map(({ server, buckets, records }) => {
     const copy = `the copy on server ${draft.memberById(server)?.ordinal}, which may be older`;
-    return `${buckets} buckets would resume from ${copy} (at least ${records} records)`;
+    return `${buckets} buckets would resume from ${copy} (it has at least ${records} records)`;
   });
   if (lost > 0) parts.push(`${lost} would be lost entirely, as no live server has a complete copy`);
   return parts.join('; ');

@@ -30,7 +30,8 @@ export function loneView(
     if (buckets.length > 0)
       rows.push({ ...sets, log: ++lastLog, buckets, founded: epoch, ending: null });
   }
-  const memberOf = ({ keptBuckets: _, ...member }: Member): Member => {
+  const memberOf = (former: Member): Member => {
+    const { keptBuckets: _, ...member } = former;
     const free = { ...member, drained: false, shard: 0, pinned: false, certificate: '' };
     if (member.ordinal === self) return { ...free, emptied: undefined, givenUp: 0 };
     return { ...free, state: MemberState.Replaced, givenUp: member.givenUp || epoch };

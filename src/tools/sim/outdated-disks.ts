@@ -252,8 +252,6 @@ export class OutdatedDisks {
   private get isWhole(): boolean {
     const { view } = this.world;
     const areWhole = view.rows.every((row) => learnersOf(row).length === 0 && !row.ending);
-    const isTidy = ({ process, isVerified }: Host): boolean =>
-      isVerified && process!.machine.replicas.copies().length === 0;
     return areWhole && keepersIn(view).length === 0 && this.members.every(isTidy);
   }
 
@@ -326,4 +324,8 @@ export class OutdatedDisks {
     const { clock } = this.world;
     clock.run(clock.now + ms);
   }
+}
+
+function isTidy({ process, isVerified }: Host): boolean {
+  return isVerified && process!.machine.replicas.copies().length === 0;
 }

@@ -58,7 +58,7 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     const refused = harness.operator.remove('id 1', false);
     expect(refused).toMatchObject({ ok: false, code: 'DATA_LOSS' });
     expect(refused.ok ? '' : refused.message).toMatch(
-      /32 buckets would resume from the copy on server 2, which may be older \(at least 3200 records\)/,
+      /32 buckets would resume from the copy on server 2, which may be older \(it has at least 3200 records\)/,
     );
     harness.pass(50);
     expect(harness.view).toBe(before);

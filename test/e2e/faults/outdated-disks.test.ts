@@ -79,6 +79,7 @@ test('an outdated single server waits through any number of starts, until it is 
 
 test('a server keeps the writes that outdated disks have served without', async () => {
   const { cluster, kvs, sound, others, restore } = await twoSnapshots();
+  for (const name of SPACES) await kvs.namespace(name).set('added', 'new');
   await losePower(cluster.daemons);
   restore();
   await start(cluster.leader, ...others);
@@ -97,6 +98,9 @@ test('a server keeps the writes that outdated disks have served without', async 
   const copy = await open({ dataDir: kept, timeoutMs: 60_000 });
   afterTest(() => copy.close());
   expect(await read(copy)).toEqual(['new', 'new', 'new']);
+  await copy.backup(`${kept}.kvs`);
+  await run(cluster, 'restore', `${kept}.kvs`, '--existing', 'keep', '--timeout', '60s');
+  for (const name of SPACES) expect(await kvs.namespace(name).get('added')).not.toBeNull();
 
   await start(sound);
   await run(cluster, ...(await advisedResume(cluster)));
