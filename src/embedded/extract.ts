@@ -19,7 +19,8 @@ import { LEADER, SERVER } from './fence.js';
 
 /**
  * Copies the data of a stopped server into the new embedded store `target`, and changes nothing in
- * `source`. The store is another cluster, so it cannot be taken for the server. Throws typed errors.
+ * `source`. The store is another cluster, so it cannot be taken for the server. Throws typed
+ * errors.
  */
 export async function extract(source: string, target: string, log: Logger): Promise<void> {
   if ((await readIdentity(source)).clusterId === '') {

@@ -140,7 +140,8 @@ async function printImport(session: Session, load: Load): Promise<void> {
   await output.result(
     { records, replaced, skipped, failed, bytes, seconds: Number(seconds.toFixed(3)) },
     `imported ${plural(records, 'record')}, ${size(bytes)} in ${seconds.toFixed(1)} s; ` +
-      `${count(replaced)} replaced existing ones, ${count(skipped)} skipped, ${count(failed)} failed`,
+      `${count(replaced)} replaced existing ones, ${count(skipped)} skipped, ` +
+      `${count(failed)} failed`,
   );
   if (load.stopped !== null) {
     const { code, message, hint, retryable, exitCode } = load.stopped;

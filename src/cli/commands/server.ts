@@ -286,7 +286,8 @@ function lossLines(
   return [
     ...older.map(({ server, buckets, records }) => {
       const most = plural(records, 'record');
-      const copy = `the copy on server ${numberOf(server)}, which may be older (it has at least ${most})`;
+      const age = `which may be older (it has at least ${most})`;
+      const copy = `the copy on server ${numberOf(server)}, ${age}`;
       return `${plural(buckets, 'bucket')} ${goes} from ${copy}`;
     }),
     ...(bucketsLost === 0
