@@ -55,7 +55,9 @@ export class DaemonHome {
     const fail = (error: unknown): void => {
       this.failure = failureLine(this.program, failureOf(error)).trimEnd();
     };
-    const ofServer = { ...SERVER_OPTIONS, leader: this.leader, minFreeBytes: 2 ** 28 };
+    // Without a launch, the view leader would take the server for an embedded store.
+    const launch = { dataDir: data, options: [] };
+    const ofServer = { ...SERVER_OPTIONS, leader: this.leader, minFreeBytes: 2 ** 28, launch };
     try {
       const running = await (this.program === 'kvs-server'
         ? startServer({ ...ofServer, ...common, dataDir: data, ...options })
