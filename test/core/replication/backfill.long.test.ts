@@ -280,7 +280,7 @@ test('a server that has left the set and the target keeps its copy until all tar
 });
 
 test.each([0, 2, 20])(
-  'a learner gives up committed entries that the log has lost, %d writes later',
+  'a learner keeps committed entries that the log has lost %d writes ago, until that is accepted',
   (writes) => {
     const move = new Move();
     const { cluster } = move;
@@ -294,6 +294,10 @@ test.each([0, 2, 20])(
     move.adopt(rowOf(3, [1], [1, 3]));
     for (let at = 0; at < writes; at += 1) cluster.run(1, cluster.set(`new${at}`, 'v'));
     move.cutOff = 0;
+    cluster.pass(5000);
+    expect(move.isProposed(3)).toBe(false);
+    expect(move.recordsOn(3)).toHaveLength(RECORDS + 3);
+    move.adopt(rowOf(4, [1], [1, 3]), { resumedIn: 4 });
     cluster.pass(5000);
     expect(move.isProposed(3)).toBe(true);
     expect(move.recordsOn(3)).toEqual(move.recordsOn(1));
