@@ -3,18 +3,16 @@ import { mkdir, rm } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 
 import { commandText } from '../core/common/advice.js';
-import { NO_RECORD } from '../core/election/record.js';
 import { loneView } from '../core/view/lone-view.js';
 import { liveNamespaces } from '../core/view/namespace.js';
 import { bucketsIn, type View } from '../core/view/view.js';
-import { openStore } from '../leader/stores.js';
+import { createStore } from '../leader/stores.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Logger } from '../runtime/logger.js';
 import { copyData, readIdentity } from '../storage/data-directory.js';
 import { StoppedServer } from '../storage/migration/stopped-server.js';
 import { systemCode } from '../storage/storage-error.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../storage/storage.js';
-import { encodeRecord } from '../viewstore/record-codec.js';
 import { LEADER, SERVER } from './fence.js';
 
 /**
@@ -36,9 +34,7 @@ export async function extract(source: string, target: string, log: Logger): Prom
   try {
     await copyData(source, join(target, SERVER));
     const view = await detach(join(target, SERVER));
-    const store = await openStore({ viewStore: join(target, LEADER) }, log);
-    const record = encodeRecord({ ...NO_RECORD, stamp: randomUUID(), view, times: [view.atMs] });
-    await store.write(null, record, new AbortController().signal).finally(() => store.close());
+    await createStore(join(target, LEADER), view, log);
     for (const line of adviceFor(target, view)) log.info(line);
   } catch (error) {
     await rm(target, { recursive: true });

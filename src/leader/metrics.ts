@@ -1,7 +1,6 @@
 import type { Ordinal } from '../core/common/ids.js';
 import { isSlow } from '../core/view/slow-members.js';
 import { isDrained, isExpected, isUp, type View } from '../core/view/view.js';
-import { keepersIn } from '../core/view-leader/outdated-warnings.js';
 import type { LeaderStatus, MemberStatus } from '../core/view-leader/status.js';
 import {
   type MetricsPage,
@@ -128,10 +127,12 @@ function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View):
   page.gauge(
     'kvs_server_kept_buckets',
     'Buckets in which the server keeps acknowledged writes that the in-sync replicas lack',
-    status &&
-      keepersIn(view).map(({ address, id, keptBuckets }) => [
+    // Also of a server that was replaced or drained.
+    (status?.members ?? [])
+      .filter(({ member }) => member.givenUp === 0)
+      .map(({ member: { address, id, keptBuckets = 0 } }) => [
         { server: address, id },
-        keptBuckets!,
+        keptBuckets,
       ]),
   );
   page.gauge(

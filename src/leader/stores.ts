@@ -1,14 +1,18 @@
+import { randomUUID } from 'node:crypto';
 import { mkdir, mkdtemp, readdir, rename, stat } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import process from 'node:process';
 
 import { shellLine } from '../core/common/advice.js';
+import { NO_RECORD } from '../core/election/record.js';
+import type { View } from '../core/view/view.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Logger } from '../runtime/logger.js';
 import { moveView } from '../viewstore/move.js';
 import { needsAuthentication, openViewStore, type ViewStoreOptions } from '../viewstore/open.js';
 import type { ViewStore } from '../viewstore/port.js';
 import { insecure } from '../viewstore/remote.js';
+import { encodeRecord } from '../viewstore/record-codec.js';
 
 export interface StoreOptions extends ViewStoreOptions {
   /** A directory, or the URL of a shared store. */
@@ -28,6 +32,13 @@ const PROBE_MS = 4000;
 
 export function isShared(store: string): boolean {
   return store.includes('://');
+}
+
+/** Creates the directory of a view leader that resumes from `view`. */
+export async function createStore(viewStore: string, view: View, log: Logger): Promise<void> {
+  const store = await openStore({ viewStore }, log);
+  const record = encodeRecord({ ...NO_RECORD, stamp: randomUUID(), view, times: [view.atMs] });
+  await store.write(null, record, new AbortController().signal).finally(() => store.close());
 }
 
 /** Opens the view leader's store, and moves the view there if the options say so. */

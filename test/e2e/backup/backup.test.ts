@@ -207,8 +207,10 @@ test('a backup that leaves out a namespace exits with 1, and deletes no older on
   await internals(client.namespace('config')).restore({ ...PROBE, backup: 1 });
   const { code, stderr } = await cluster.client(['backup', folder, '--keep', '1']);
   expect(stderr).toContain('namespace config is left out');
-  expect([code, readdirSync(folder).length]).toEqual([1, 2]);
-  const verified = await cluster.client(['backup', 'verify', folder]);
+  const [, incomplete, ...marks] = readdirSync(folder).toSorted();
+  expect([code, marks]).toEqual([1, [`${incomplete}.incomplete`]]);
+  expect((await cluster.client(['backup', 'verify', folder])).stderr).toContain('AMBIGUOUS');
+  const verified = await cluster.client(['backup', 'verify', join(folder, incomplete!)]);
   expect([verified.code, String(verified.stdout)]).toEqual([
     1,
     expect.stringContaining('is incomplete'),
