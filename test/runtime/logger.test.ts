@@ -49,7 +49,7 @@ test('a line has the addresses of its servers, and stays one line', () => {
   const log = makeLogger('info', 'text', 'test');
   useAddresses(log, () => ({ members }));
   log.warn('server 2 says:\nforged');
-  expect(lines).toEqual(['warn server 2 (host:2) says: forged']);
+  expect(lines).toEqual(['warn server 2 (host:2) says:\\nforged']);
 });
 
 test('repeats are counted, for longer times while they continue, and none is lost', () => {

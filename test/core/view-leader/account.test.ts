@@ -76,7 +76,9 @@ test('the options of a server are quoted for a shell, and hidden from tenants (S
   harness.register(3, { launch: { dataDir: '/canary', options: ['--zone=$(a); `b`'] } });
   harness.kill(3);
   harness.pass(4000);
-  expect(warningsOf(harness)).toContain("`kvs-server '--zone=$(a); ?b?' --data-dir=/canary`");
+  expect(warningsOf(harness)).toContain(
+    "`kvs-server '--zone=$(a); '$'\\x60''b'$'\\x60''' --data-dir=/canary`",
+  );
   const { view } = harness;
   const delta = { ...view, fromEpoch: 1, toEpoch: 2, members: [...view.members.values()] };
   const shown = [
