@@ -201,7 +201,7 @@ export class OutdatedDisks {
 
   private judge(isSound: boolean): void {
     const { world, coverage } = this;
-    this.settle(isSound);
+    this.settle();
     const keepers = keepersIn(world.view).map(({ ordinal }) => world.host(ordinal)!);
     for (const write of this.writes) {
       const { key, witness } = write;
@@ -238,16 +238,15 @@ export class OutdatedDisks {
     });
   }
 
-  /** Waits until the cluster is whole, or may need an operator and has not changed for a while. */
-  private settle(isSound = false): void {
+  /** Waits until the cluster is whole, or has not changed for a while. */
+  private settle(): void {
     const { world } = this;
     const untilMs = world.clock.now + SETTLED_MS;
-    const quietMs = isSound ? SETTLED_MS : 6000;
     let [epoch, changedMs] = [0, 0];
     do {
       if (world.view.epoch !== epoch) [epoch, changedMs] = [world.view.epoch, world.clock.now];
       this.pass(500);
-    } while (!this.isWhole && world.clock.now < Math.min(untilMs, changedMs + quietMs));
+    } while (!this.isWhole && world.clock.now < Math.min(untilMs, changedMs + 6000));
   }
 
   private get isWhole(): boolean {

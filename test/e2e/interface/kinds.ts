@@ -83,7 +83,7 @@ export function kindCases(stage: Stage): void {
         { prefix: 'c', exists: false },
       ],
       do: [{ set: 'a', value: [2], ttlMs: HOUR_MS }, { delete: 'bad' }, { read: {} }],
-      else: [{ get: 'a' }, { deleteAll: { all: true } }],
+      else: [{ get: 'a' }, { deleteAll: { all: true as const } }],
     };
     const { succeeded, version, results } = await config.transact(transaction);
     const entry = { key: 'a', value: [2], version, created: before.version, writes: 2 };
