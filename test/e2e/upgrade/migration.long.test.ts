@@ -80,13 +80,16 @@ test.each(['516481ae-3', '516481ae-4', '516481ae-e6106958-1', '516481ae-e6106958
     // A build without hash tags must not open them again.
     for (const path of paths) expect(identityIn(path)).toMatchObject({ format: 21 });
     const { client } = await served(directory, paths.length);
-    // e6106958 has replayed this delete into the wrong bucket, so the fixture does not have it.
-    if (fixture === '516481ae-e6106958-4') {
-      for (const { name } of await client.admin.namespaces.list()) {
-        await client.namespace(name).delete('{deleted}later on');
-      }
+    // A deleted key that has come back fails the test last, so that it hides no other fault.
+    const revived: string[] = [];
+    for (const { name } of await client.admin.namespaces.list()) {
+      const space = client.namespace(name);
+      if ((await space.get('{deleted}later on')) === null) continue;
+      revived.push(name);
+      await space.delete('{deleted}later on');
     }
     await expectContent(client, fixture);
+    expect(revived).toEqual([]);
   },
 );
 
