@@ -28,12 +28,12 @@ import type { Storage } from '../storage/storage.js';
 import type { Answers } from '../transport/streams/operation-sink.js';
 import type { DiskSpaceLevel } from '../runtime/disk-watch.js';
 import type { Logger } from '../runtime/logger.js';
+import { SlicedSteps, TimeSlice } from '../runtime/time-slice.js';
 import { RequestMonitor } from './metrics/request-monitor.js';
 import type { RequestCounts } from './metrics/request-counts.js';
 import { ServedRequest } from './metrics/request.js';
 import { CpuLoad } from './cpu-load.js';
 import { loadMs } from './load-clock.js';
-import { SlicedSteps, TimeSlice } from './time-slice.js';
 import { WriteDelay } from './write-delay.js';
 
 /** Interval at which a stopping server checks whether it is still needed, ms. */

@@ -12,6 +12,8 @@ import { getOrAdd } from '../core/common/get-or-add.js';
 /** Interval at which links and streams that have sent nothing in the last one are closed, ms. */
 const UNUSED_MS = 30_000;
 
+const PATIENCE = { ...PEER_PATIENCE, givesBack: true } as const;
+
 /** Most streams of one user to one server, besides those for leases and watches. */
 const LANES = 4;
 /** Load from which a lane is avoided: 512 operations, or 512 KiB. */
@@ -117,12 +119,7 @@ export class PeerNetwork implements Network {
     let forwarder = own.get(to);
     if (forwarder?.address !== address) {
       forwarder?.frames.close();
-      const frames = new ExchangeClient(
-        address,
-        PEER_PATIENCE,
-        this.credentials,
-        this.sender.clusterId,
-      );
+      const frames = new ExchangeClient(address, PATIENCE, this.credentials, this.sender.clusterId);
       forwarder = { address, frames, isUsed: true };
       own.set(to, forwarder);
     }

@@ -1,19 +1,29 @@
 import { clock } from '../runtime/clock.js';
+import { TimeSlice } from '../runtime/time-slice.js';
 import { FairQueue, type Share } from './fair-queue.js';
 
 /**
  * Clients have four parts of this length in a turn of the event loop, ms: for requests that are
- * handled as they arrive, for prompt steps, for bulk steps, and for those of new connections.
+ * handled as they arrive, for prompt steps, for bulk steps, and for those of new connections. The
+ * middle two are longer on a busy machine: see `TimeSlice`.
  */
 export const PART_MS = 5;
 /** A connection keeps its turn for this time, so that short steps get a fair part, too. */
 const QUANTUM_MS = 1;
-/** Most turns in a row without bulk steps of new connections, while more are accepted. */
-export const ACCEPTING_TURNS = 16;
-/** Meanwhile, the interval of the other bulk steps, ms. Turns can be long on a busy machine. */
-export const ACCEPTING_MS = 15;
+/** Most turns in a row without bulk steps of new connections, while small requests are left. */
+export const YIELDED_TURNS = 16;
+/** Bytes from the middle of large requests that a turn takes, even if its time is used up. */
+export const COPIED_BYTES = 2 * 1024 * 1024;
 
-type Steps = FairQueue<() => void>;
+/** The steps that share a part of each turn. */
+class Steps extends FairQueue<() => void> {
+  readonly slice: TimeSlice;
+
+  constructor(cpuMs?: () => number) {
+    super();
+    this.slice = new TimeSlice(cpuMs);
+  }
+}
 
 /**
  * Divides the thread between clients: first between users, then between the connections of each
@@ -24,26 +34,52 @@ type Steps = FairQueue<() => void>;
  * have a queue of their own, like the sparse flows of FQ-CoDel (RFC 8290).
  */
 export class Scheduler {
-  private readonly prompt: Steps = new FairQueue();
-  private readonly bulk: Steps = new FairQueue();
-  private readonly newBulk: Steps = new FairQueue();
-  private readonly queues = [this.prompt, this.bulk, this.newBulk];
+  private readonly prompt: Steps;
+  private readonly bulk: Steps;
+  private readonly newBulk: Steps;
+  private readonly queues: readonly Steps[];
   private spentMs = 0;
+  private copiedBytes = 0;
   private isScheduled = false;
   private hasAccepted = false;
-  private acceptingTurns = 0;
-  private bulkDueMs = 0;
+  private yieldedTurns = 0;
+  private readonly accepting: TimeSlice;
+  /** The steps of servers that wait while connections are accepted; null at other times. */
+  private deferred: (() => void)[] | null = null;
   /** The queue and the connection whose steps run, and when their time expires. */
-  private steps = this.prompt;
+  private steps: Steps;
   private current: Share | undefined;
-  private partEndMs = 0;
   private quantumEndMs = 0;
 
-  constructor(private readonly now = clock.now) {}
+  constructor(
+    private readonly now = clock.now,
+    cpuMs?: () => number,
+  ) {
+    // A backlog of small requests gets as much time as the rest of the turn, whatever its CPU time.
+    this.steps = this.prompt = new Steps(() => 0);
+    this.bulk = new Steps(cpuMs);
+    this.newBulk = new Steps(now);
+    this.accepting = new TimeSlice(cpuMs);
+    this.queues = [this.prompt, this.bulk, this.newBulk];
+  }
 
   /** True if what arrives must wait with `run`. Otherwise the caller reports its time. */
   get isUsedUp(): boolean {
-    return this.spentMs >= PART_MS;
+    return this.spentMs >= PART_MS || this.isAccepting;
+  }
+
+  /** True if what arrives from servers must wait with `runSoon`. */
+  get isAccepting(): boolean {
+    return this.deferred !== null;
+  }
+
+  /**
+   * True if a chunk that is only copied need not wait. A connection that waits receives nothing, so
+   * a large request would take a turn for each of its chunks.
+   */
+  mayCopy(bytes: number): boolean {
+    this.copiedBytes += bytes;
+    return this.copiedBytes <= COPIED_BYTES;
   }
 
   /** Counts time outside of steps. It adds up over turns, which spares idle turns a callback. */
@@ -53,8 +89,9 @@ export class Scheduler {
   }
 
   /**
-   * Keeps this turn short. Node.js accepts one connection in each turn, so new ones, also those of
-   * other servers, would wait for seconds behind a flood.
+   * Node.js accepts one connection in each turn, so on a busy server new ones, also those of other
+   * servers, would wait for seconds behind a few hundred. The next turns therefore do nothing else,
+   * until one of them accepts none, or they have taken the time of a part.
    */
   onAccepted(): void {
     this.hasAccepted = true;
@@ -71,6 +108,12 @@ export class Scheduler {
     this.schedule();
   }
 
+  /** Runs a step of a server's connection before those of clients. */
+  runSoon(step: () => void): void {
+    if (this.deferred === null) clock.setImmediate(step);
+    else this.deferred.push(step);
+  }
+
   /** Resolves in the connection's turn. Bulk work awaits it before each slice. */
   turn(share: Share): Promise<void> {
     return new Promise((resolve) => this.run(share, resolve));
@@ -84,19 +127,33 @@ export class Scheduler {
   private schedule(): void {
     if (this.isScheduled) return;
     this.isScheduled = true;
-    clock.setImmediate(() => this.beginPart(this.prompt));
+    clock.setImmediate(this.beginTurn);
   }
+
+  private readonly beginTurn = (): void => {
+    const { hasAccepted, accepting, deferred } = this;
+    this.hasAccepted = false;
+    if (hasAccepted && deferred === null) accepting.begin(this.now());
+    if (hasAccepted && !accepting.isOver(this.now())) {
+      this.deferred ??= [];
+      clock.setImmediate(this.beginTurn);
+      return;
+    }
+    this.deferred = null;
+    for (const step of deferred ?? []) step();
+    this.beginPart(this.prompt);
+  };
 
   private beginPart(steps: Steps): void {
     this.steps = steps;
-    this.partEndMs = this.now() + PART_MS;
+    steps.slice.begin(this.now());
     this.runNext();
   }
 
   private readonly runNext = (): void => {
     const { steps } = this;
     const now = this.now();
-    if (steps.isEmpty || now >= this.partEndMs) {
+    if (steps.isEmpty || steps.slice.isOver(now)) {
       this.endPart();
       return;
     }
@@ -115,21 +172,20 @@ export class Scheduler {
 
   private endPart(): void {
     this.current = undefined;
-    if (this.steps === this.prompt && (!this.hasAccepted || this.now() >= this.bulkDueMs)) {
-      this.bulkDueMs = this.now() + ACCEPTING_MS;
+    if (this.steps === this.prompt) {
       this.beginPart(this.bulk);
       return;
     }
-    if (this.steps !== this.newBulk) {
-      const isAccepting = this.hasAccepted && this.acceptingTurns < ACCEPTING_TURNS;
-      this.hasAccepted = false;
-      this.acceptingTurns = isAccepting ? this.acceptingTurns + 1 : 0;
-      if (!isAccepting) {
+    if (this.steps === this.bulk) {
+      const yields = !this.prompt.isEmpty && this.yieldedTurns < YIELDED_TURNS;
+      this.yieldedTurns = yields ? this.yieldedTurns + 1 : 0;
+      if (!yields) {
         this.beginPart(this.newBulk);
         return;
       }
     }
     this.spentMs = 0;
+    this.copiedBytes = 0;
     this.isScheduled = false;
     if (this.queues.some((steps) => !steps.isEmpty)) this.schedule();
   }

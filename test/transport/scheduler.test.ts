@@ -3,17 +3,15 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 
 import { Semaphore } from '../../src/transport/fair-queue.js';
-import {
-  ACCEPTING_MS,
-  ACCEPTING_TURNS,
-  PART_MS,
-  Scheduler,
-} from '../../src/transport/scheduler.js';
+import { COPIED_BYTES, PART_MS, Scheduler, YIELDED_TURNS } from '../../src/transport/scheduler.js';
 
 /** Returns a scheduler whose time passes only by work. */
 function open() {
   let nowMs = 0;
-  const scheduler = new Scheduler(() => nowMs);
+  const scheduler = new Scheduler(
+    () => nowMs,
+    () => nowMs,
+  );
   const done: string[] = [];
   /** Works on a new connection. The time of a slice passes at the end of a chain of promises. */
   const work = async (name: string, slices: number, sliceMs: number): Promise<void> => {
@@ -25,7 +23,7 @@ function open() {
       done.push(name);
     }
   };
-  return { scheduler, done, work };
+  return { scheduler, done, work, pass: (ms: number) => void (nowMs += ms) };
 }
 
 test('users take turns, and so do the connections of each (R2)', async () => {
@@ -77,17 +75,61 @@ test('new connections share one turn', async () => {
   expect(done.indexOf('a')).toBe(1);
 });
 
-test('only the backlog of new connections waits while more are accepted, and not for ever', async () => {
-  const { scheduler, done, work } = open();
-  scheduler.run({ ownerName: 'a', isNew: true, isNewBulk: true }, () => done.push('new'));
-  void work('a', 3, ACCEPTING_MS);
-  let turns = 0;
-  for (; !done.includes('new'); turns += 1) {
+test('while connections are accepted, all other work waits for one part', async () => {
+  const { scheduler, done, pass } = open();
+  scheduler.onAccepted();
+  await nextTurn();
+  scheduler.run({ ownerName: 'a' }, () => done.push('client'), true);
+  scheduler.runSoon(() => done.push('server'));
+  let accepted = 0;
+  for (; done.length === 0; accepted += 1) {
+    expect(scheduler.isUsedUp).toBe(true);
     scheduler.onAccepted();
+    pass(PART_MS / 20);
     await nextTurn();
   }
-  expect(turns).toBe(ACCEPTING_TURNS + 1);
-  expect(done).toEqual(['a', 'a', 'a', 'new']);
+  expect([accepted, done]).toEqual([20, ['server', 'client']]);
+});
+
+test('one accepted connection delays other work by one turn', async () => {
+  const { scheduler } = open();
+  scheduler.onAccepted();
+  await nextTurn();
+  await nextTurn();
+  expect(scheduler.isUsedUp).toBe(false);
+});
+
+test('a backlog of small requests gets as much time as the rest of a long turn', async () => {
+  const { scheduler, done, pass } = open();
+  for (let left = 100; left > 0; left -= 1) {
+    scheduler.run({ ownerName: 'a' }, () => void (pass(1), done.push('small')), true);
+  }
+  await nextTurn();
+  expect(done).toHaveLength(PART_MS);
+  pass(60);
+  await nextTurn();
+  expect(done).toHaveLength(PART_MS + 60);
+});
+
+test('the backlog of new connections yields to small requests, but not for ever', async () => {
+  const { scheduler, done, pass } = open();
+  scheduler.run({ ownerName: 'a', isNew: true, isNewBulk: true }, () => done.push('new'));
+  const small = (): void => {
+    pass(1);
+    if (done.length === 0) scheduler.run({ ownerName: 'a' }, small, true);
+  };
+  small();
+  let turns = 0;
+  for (; done.length === 0; turns += 1) await nextTurn();
+  expect(turns).toBe(YIELDED_TURNS + 1);
+});
+
+test('each turn copies a bounded number of bytes of large requests (R1)', async () => {
+  const { scheduler } = open();
+  scheduler.spend(PART_MS);
+  expect([COPIED_BYTES, 1].map((bytes) => scheduler.mayCopy(bytes))).toEqual([true, false]);
+  await nextTurn();
+  expect(scheduler.mayCopy(1)).toBe(true);
 });
 
 test('a semaphore passes to the next connection, and not to a job that has left', () => {

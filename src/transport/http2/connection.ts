@@ -150,7 +150,7 @@ export abstract class Http2Connection implements FrameSink {
     clock.setImmediate(step);
   }
 
-  private readRest(): void {
+  protected readRest(): void {
     const { rest } = this;
     this.rest = null;
     if (rest !== null) this.read(rest);

@@ -84,6 +84,22 @@ export class FrameReader {
     return chunk.length;
   }
 
+  /** True if so many further bytes all belong to a DATA frame, and do not complete it. */
+  isWithinData(bytes: number): boolean {
+    return this.type === FrameType.Data && bytes < this.left;
+  }
+
+  /** Returns the streams that the frames in the next chunk reset, without reading it. */
+  resetsIn(chunk: Buffer): Set<number> {
+    const streams = new Set<number>();
+    if (this.headAt % HEAD_BYTES > 0 || this.isPadLengthNext) return streams;
+    let at = this.left + this.skipped;
+    for (; at + HEAD_BYTES <= chunk.length; at += HEAD_BYTES + chunk.readUIntBE(at, 3)) {
+      if (chunk[at + 3] === FrameType.ResetStream) streams.add(streamOf(chunk, at));
+    }
+    return streams;
+  }
+
   /** Ignores all that follows. */
   stop(): void {
     this.isStopped = true;

@@ -8,6 +8,7 @@ import {
   ConnectionError,
   DEFAULT_FRAME_BYTES,
   DEFAULT_WINDOW_BYTES,
+  Flag,
   frameOf,
   FrameType,
   LARGEST_FRAME_BYTES,
@@ -70,6 +71,8 @@ const HELLO = { shared: helloOf(SHARED), direct: helloOf(DIRECT) } as const;
 const PATIENCE = { askMs: 10_000, answerMs: 5000 } as const;
 /** A client that does not close a connection after the server has shut it down is cut off, ms. */
 const LINGER_MS = 1000;
+/** Shows that the client reads what we send, unlike a flood that writes and closes. */
+const ACK = frameOf(FrameType.Settings, Flag.Ack, 0, Buffer.alloc(0));
 const EMPTY = Buffer.alloc(0);
 
 /** Returns the owner that serves a request. */
@@ -82,6 +85,8 @@ export class ServerConnection extends Http2Connection {
   private isDraining = false;
   /** True if the last chunk was small, or is from one of our own clients, which pings. */
   private isPrompt = false;
+  /** The streams that the frames being read will reset. */
+  private givenUp: Set<number> | null = null;
   private lastHead: RequestHead | null = null;
 
   constructor(
@@ -124,10 +129,14 @@ export class ServerConnection extends Http2Connection {
 
   protected override readArrived(chunk: Buffer): void {
     this.memory.onChunk(chunk.length, this.heardMs);
+    // A gRPC client sends it together with all calls that have waited for the connection.
+    if (this.memory.isNew && this.isBegun && chunk.subarray(0, FIRST_BYTES).includes(ACK)) {
+      this.memory.isNew = false;
+    }
     this.isPrompt =
       this.isDirect || chunk.length <= (this.lastId === 0 ? FIRST_BYTES : SMALL_CHUNK_BYTES);
-    if (this.memory.isOfServer) super.readArrived(chunk);
-    else if (scheduler.isUsedUp || (this.memory.isNew && !this.isPrompt)) this.readLater(chunk);
+    if (this.mustWait(chunk.length)) this.readLater(chunk);
+    else if (this.memory.isOfServer) super.readArrived(chunk);
     else {
       try {
         super.readArrived(chunk);
@@ -137,8 +146,29 @@ export class ServerConnection extends Http2Connection {
     }
   }
 
+  private mustWait(bytes: number): boolean {
+    if (this.memory.isOfServer) return scheduler.isAccepting;
+    if (this.memory.isNew && !this.isPrompt) return true;
+    return scheduler.isUsedUp && !(this.reader.isWithinData(bytes) && scheduler.mayCopy(bytes));
+  }
+
+  /**
+   * Reads all that has arrived while the connection waited. Calls that the client has given up
+   * meanwhile are not begun, because their work would keep an overloaded server overloaded.
+   */
+  protected override readRest(): void {
+    if (!this.isDirect && this.rest !== null) {
+      // A paused socket passes its chunks to `receive` as one.
+      if (this.rest.length <= SMALL_CHUNK_BYTES) this.socket.read();
+      this.isPrompt &&= this.rest.length <= SMALL_CHUNK_BYTES;
+      this.givenUp = this.reader.resetsIn(this.rest);
+    }
+    super.readRest();
+    this.givenUp = null;
+  }
+
   protected override later(step: () => void): void {
-    if (this.memory.isOfServer) super.later(step);
+    if (this.memory.isOfServer) scheduler.runSoon(step);
     else scheduler.run(this.memory, step, this.isPrompt && !this.isOver);
   }
 
@@ -186,7 +216,10 @@ export class ServerConnection extends Http2Connection {
     stream.expected = head.contentLength;
     stream.isRead = last;
     this.streams.set(id, stream);
-    stream.owner = this.serve(stream, head);
+    const isGivenUp = this.givenUp?.has(id) === true;
+    stream.owner = isGivenUp
+      ? { onData: () => undefined, onGone: () => stream.finish() }
+      : this.serve(stream, head);
     if (last) stream.owner.onData(EMPTY, 0, 0, true);
   }
 

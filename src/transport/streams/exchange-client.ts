@@ -259,7 +259,10 @@ export class ExchangeClient {
   private attempt(): ClientCall {
     const { address, credentials, clusterId } = this;
     // A busy server accepts connections late, and each new attempt goes to the end of that queue.
-    const handshakeMs = Math.min(MOST_HANDSHAKE_MS, this.patience.connectMs * 2 ** this.failures);
+    // Operations that are given back do not wait for the attempt, so it keeps its place.
+    const { connectMs, givesBack = false } = this.patience;
+    const wantedMs = givesBack ? Infinity : connectMs * 2 ** this.failures;
+    const handshakeMs = Math.min(MOST_HANDSHAKE_MS, wantedMs);
     const patience = { ...this.patience, handshakeMs };
     const { path } = KeyValueServiceService.exchange;
     const stream = new ClientCall(address, path, patience, credentials, clusterId);

@@ -2,13 +2,23 @@ import { Buffer } from 'node:buffer';
 import { once } from 'node:events';
 import { connect } from 'node:http2';
 import { type AddressInfo, createServer } from 'node:net';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 
-import { describe, expect, test } from '@jest/globals';
+import { afterEach, describe, expect, test } from '@jest/globals';
 
-import { frameOf, FrameType, HEAD_BYTES } from '../../../src/transport/http2/frame.js';
+import {
+  frameOf,
+  FrameType,
+  HEAD_BYTES,
+  Reason,
+  resetFrame,
+  Setting,
+  settingsOf,
+} from '../../../src/transport/http2/frame.js';
 import { encodeFields, type HeaderFields } from '../../../src/transport/http2/hpack.js';
 import { type Serve, ServerConnection } from '../../../src/transport/http2/server-connection.js';
-import { undo } from '../support.js';
+import { PART_MS, scheduler } from '../../../src/transport/scheduler.js';
+import { undo, until } from '../support.js';
 import { headers, played } from './played.js';
 import { sweep } from '../../support/suite.js';
 import {
@@ -55,6 +65,38 @@ test('header fields arrive as any client of HTTP/2 encodes them', async () => {
   }
   const values = heard.map((fields) => fields.find(([name]) => /^x-\d/.test(name))?.[1]);
   expect(values).toEqual(texts.map((text) => Buffer.from(text, 'latin1').toString('latin1')));
+});
+
+describe('a connection that waits for its turn', () => {
+  afterEach(() => nextTurn());
+
+  test('does not begin the calls that its client has cancelled meanwhile', async () => {
+    const begun: number[] = [];
+    const { push, isOpen } = played((stream, head) => {
+      begun.push(stream.id);
+      return ANSWERS(stream, head);
+    });
+    scheduler.spend(PART_MS);
+    push(Buffer.concat([headers(1), headers(3), frameOf(FrameType.Data, 0, 1, Buffer.alloc(5))]));
+    push(resetFrame(1, Reason.Cancel));
+    await until(() => begun.length > 0);
+    expect([begun, isOpen()]).toEqual([[3], true]);
+  });
+
+  test('still receives the middle of a large request', () => {
+    let received = 0;
+    const { push, isPaused } = played(
+      () => ({ onData: (_, start, end) => void (received += end - start), onGone: () => {} }),
+      settingsOf([[Setting.Direct, 1]]),
+    );
+    const frame = frameOf(FrameType.Data, 0, 1, Buffer.alloc(3000));
+    push(Buffer.concat([headers(1), frame.subarray(0, -2000)]));
+    scheduler.spend(PART_MS);
+    push(frame.subarray(-2000, -1000));
+    expect([received, isPaused()]).toEqual([2000, false]);
+    push(frame.subarray(-1000));
+    expect([received, isPaused()]).toEqual([2000, true]);
+  });
 });
 
 describe('a connection', () => {

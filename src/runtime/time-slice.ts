@@ -1,17 +1,17 @@
 import process from 'node:process';
 
-import { clock } from '../runtime/clock.js';
+import { clock } from './clock.js';
 
 /** The usual length of a slice, and the most that it lasts in a process that waits for a CPU. */
 const SLICE_MS = { usual: 5, most: 100 } as const;
 
 function usedCpuMs(): number {
-  const { user, system } = process.cpuUsage();
+  const { user, system } = process.threadCpuUsage();
   return (user + system) / 1000;
 }
 
 /**
- * The time for new operations in one turn of the event loop. A process that waits for a CPU does
+ * The time for one kind of work in a turn of the event loop. A process that waits for a CPU does
  * little in 5 ms, so the fixed costs of its turns would take nearly all of its time. While there is
  * a backlog, a slice therefore counts CPU time, but lasts no longer than the rest of the turn did.
  */
@@ -19,7 +19,7 @@ export class TimeSlice {
   private beganMs = 0;
   private beganCpuMs = 0;
   private mostMs = 0;
-  /** When the last slice ended with operations left; Infinity if none were left. */
+  /** When the last slice ended with work left; Infinity if none was left. */
   private endedMs = Infinity;
 
   constructor(private readonly cpuMs = usedCpuMs) {}

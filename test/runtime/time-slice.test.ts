@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 
-import { TimeSlice } from '../../src/server/time-slice.js';
+import { TimeSlice } from '../../src/runtime/time-slice.js';
 
 test.each([
   { cpuShare: 1, restMs: 200, ms: 5 },
