@@ -661,14 +661,19 @@ export class ViewLeader {
    * Lets a log shrink to one replica only if that server surely has every committed entry. If the
    * server has restarted, it must have compared its log with the other replicas, as its disk may be
    * an old copy. It must also have confirmed the view that marks the others as down, which proves
-   * that it did not crash with them. A set of any size keeps a replica that is not outdated.
+   * that it did not crash with them. A set of any size needs such a survivor if one of its replicas
+   * may be outdated.
    */
   private shrunk(row: LogRow, change: RowChange | null): RowChange | null {
     const { draft, reports } = this;
     const { log } = row;
-    const isSound = change?.replicas.some((one) => this.marks.reaches(one, row));
-    if (!isSound && change?.replicas.length !== row.replicas.length) return null;
+    const left = change?.replicas ?? [];
+    const sound = left.filter((one) => this.marks.reaches(one, row));
     const epoch = Math.max(draft.epochOf(log), draft.epochWithout(row.replicas));
+    const hasSurvived = (one: Ordinal): boolean =>
+      draft.isUp(one) && reports.get(one)!.epoch >= epoch;
+    const isSound = sound.length === left.length || sound.some(hasSurvived);
+    if (!isSound && left.length !== row.replicas.length) return null;
     return withVerified(row, change, (ordinal) => {
       return draft.isUp(ordinal) && reports.get(ordinal)?.hasCompared(log, epoch) === true;
     });

@@ -95,6 +95,18 @@ describe('outdated replicas', () => {
     expect(warnings.join()).toContain('`kvs-client server resume 1 2 --accept-data-loss`');
   });
 
+  test('do not lose the sound one to the last heartbeat of a server that failed with it', () => {
+    const harness = founded(3);
+    report(harness, 3, 9);
+    restart(harness, 1, 5);
+    harness.pass(100);
+    harness.alive.delete(3);
+    harness.pass(400);
+    harness.alive.delete(2);
+    harness.pass(5000);
+    expect(setsOf(harness)).toEqual(['1,2,3']);
+  });
+
   test('do not continue by the removal of the sound one, unless the loss is accepted', () => {
     const harness = twoOutdated();
     expect(harness.operator.remove('id 3', false)).toMatchObject({ code: 'DATA_LOSS' });
