@@ -85,6 +85,23 @@ describe('CSV', () => {
     ]);
   });
 
+  test.each([
+    ['a title with the name of the key', 'ID,4711\nid,name\n1,a\n'],
+    ['a second table', 'id,name\n1,a\nid,price\n1,5\n'],
+    ['a second table with other columns', 'id,name\n1,a\n,\nprice,id\n5,1\n'],
+  ])('%s is refused before the first row', async (_, text) => {
+    const opened = openRows(Readable.from([Buffer.from(text)]));
+    await expect(opened).rejects.toMatchObject({ code: 'BAD_FILE' });
+  });
+
+  test('a late second header ends the rows, but Idaho is data', async () => {
+    const rows = Array.from({ length: 2000 }, (_, at) => `${at},ID\n`).join('');
+    expect(await rowsOf(`id,state\n${rows}`, 'csv', undefined, 999)).toHaveLength(2000);
+    expect(await rowsOf('id,name\nID,Idaho\nIL,Illinois\n', 'csv', 'id')).toHaveLength(2);
+    const late = rowsOf(`id,state\n${rows}id,price\n1,5\n`, 'csv', undefined, 999);
+    await expect(late).rejects.toMatchObject({ code: 'BAD_FILE' });
+  });
+
   test('a file without a header, or with a column twice, is refused', async () => {
     await expect(rowsOf('', 'csv')).rejects.toMatchObject({ code: 'BAD_FILE' });
     await expect(rowsOf('id,a,a\n1,2,3\n', 'csv')).rejects.toMatchObject({ code: 'BAD_FILE' });

@@ -24,6 +24,8 @@ const DELIMITERS = new Map([
 ]);
 /** A cell of an empty row, or of the rule below a header in Markdown. */
 const BLANK = /^\s*(?::?-{3,}:?\s*)?$/;
+/** Number of rows that are searched for a second header before the first write. */
+const CHECKED_ROWS = 1000;
 const RENAME = 'name the columns with --header --columns NAME,NAME,…';
 
 type Cells = readonly string[];
@@ -51,7 +53,10 @@ export class CsvTable {
   private readonly keyIndex: number;
 
   /** `head`: the beginning of the file. Throws unless it has the name of the key. */
-  constructor(head: string, options: FileOptions) {
+  constructor(
+    head: string,
+    private readonly options: FileOptions,
+  ) {
     const { columns, header = columns === undefined } = options;
     this.lineEnd = head.includes('\n') ? '\n' : '\r';
     const syntax: Options = {
@@ -83,11 +88,17 @@ export class CsvTable {
       `CSV${names.length > 1 ? `, columns separated by ${separator}` : ''}; ` +
       (columns === undefined ? `the header is ${shortened(names.join(', '))}; ` : '') +
       `the key is "${key}"`;
+    // Before the first write. The last row may be cut.
+    const sample: Cells[] = parseText(head, { ...this.syntax, to: this.skipped + CHECKED_ROWS });
+    for (const [index, cells] of sample.slice(0, -1).entries()) {
+      if (index >= this.skipped) this.refuseHeader(cells, sample[index - 1], index);
+    }
   }
 
   /** Reads the whole file, from its beginning. */
   async *rows(text: AsyncIterable<string>): AsyncGenerator<Row> {
     let [line, index, isBroken] = [0, 0, false];
+    let before: Cells | undefined;
     const parser = parse({ ...this.syntax, raw: true, on_skip: () => void (isBroken = true) });
     const input = Readable.from(text);
     input.on('error', (error) => parser.destroy(error)).pipe(parser);
@@ -99,7 +110,11 @@ export class CsvTable {
           const problem =
             'a quote is not closed; the rows from that quote up to this line are not read';
           yield { line, problem };
-        } else if (index >= this.skipped && this.isData(record, raw)) yield this.row(record, line);
+        } else if (index >= this.skipped && this.isData(record, raw)) {
+          this.refuseHeader(record, before, index);
+          yield this.row(record, line);
+        }
+        before = record;
         index += 1;
       }
     } finally {
@@ -114,7 +129,28 @@ export class CsvTable {
   private isData(cells: Cells, raw: string): boolean {
     const isQuoted = raw.includes('"');
     if (cells.every((cell) => (isQuoted ? cell === '' : BLANK.test(cell)))) return false;
-    return cells.length < 2 || !this.given.every((name, at) => name === nameIn(cells[at] ?? ''));
+    return !this.repeatsHeader(cells);
+  }
+
+  private repeatsHeader(cells: Cells): boolean {
+    return cells.length > 1 && this.given.every((name, at) => name === nameIn(cells[at] ?? ''));
+  }
+
+  /**
+   * Throws if a row may be another header: it has the name of the key in that column, or anywhere
+   * after an empty row. Then the first header may be a title, or a second table begins.
+   */
+  private refuseHeader(cells: Cells, before: Cells | undefined, index: number): void {
+    const { options, keyIndex } = this;
+    const isAfterGap = before?.every((cell) => cell.trim() === '') === true;
+    const names = isAfterGap ? cells : cells.slice(keyIndex, keyIndex + 1);
+    const name = keyAmong(names, options);
+    if (name === undefined || options.columns !== undefined || this.repeatsHeader(cells)) return;
+    if (this.labels.length === 1 && cells.length === 1) return;
+    throw badFile(
+      `row ${index + 1} has the cell "${name}", so it may be another header`,
+      `keep one table in the file; if that row is data, ${RENAME}`,
+    );
   }
 
   /**

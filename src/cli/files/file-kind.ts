@@ -30,6 +30,10 @@ export const SAMPLE_ROWS = 100;
 /** Most characters of a line or of a list of names in a message. */
 const SHOWN_CHARACTERS = 300;
 
+/** The length and checksum of a block, and the first fields of a backup's header. */
+// oxlint-disable-next-line no-control-regex -- binary
+const BACKUP = /^.{3}\0.{4}\n.{1,4}\x08."/s;
+
 /** Formats that are mistaken for text tables: their beginning, name, and what to do. */
 const OTHERS: readonly (readonly [string | RegExp, string, string])[] = [
   ['PK\x03\x04', 'a ZIP archive or a workbook', 'save the sheet as CSV, or unpack the archive'],
@@ -38,6 +42,7 @@ const OTHERS: readonly (readonly [string | RegExp, string, string])[] = [
   ['BZh', 'compressed with bzip2', 'unpack it first'],
   ['\xfd7zXZ', 'compressed with xz', 'unpack it first'],
   ['\x28\xb5\x2f\xfd', 'compressed with zstd', 'unpack it first'],
+  [BACKUP, 'a backup of kvs', 'use `kvs-client restore`'],
   ['PAR1', 'a Parquet file', 'export the table as CSV'],
   ['%PDF', 'a PDF document', 'export the table as CSV'],
   ['SQLite format 3', 'a SQLite database', 'export the table as CSV'],
