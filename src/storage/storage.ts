@@ -282,6 +282,11 @@ export class Storage {
     });
   }
 
+  /** Visits every record that the write-ahead log still has, in order. */
+  visitRetained(visitor: (record: LogRecord) => void): Promise<void> {
+    return this.log.visit(this.log.start, (_, record) => void visitor(record));
+  }
+
   /**
    * True if the disk is short of space. Checkpoints then keep no log for the catch-up of other
    * servers, and the engine keeps less garbage.

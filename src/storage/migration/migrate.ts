@@ -5,6 +5,7 @@ import { readIdentity } from '../data-directory.js';
 import { StorageError } from '../storage-error.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage, type Storage } from '../storage.js';
 import { CausalMoves } from './causal-moves.js';
+import { repeatDeletes } from './former-deletes.js';
 import { NO_WRITES } from './former-replay.js';
 import { chooseSource, HashedMoves } from './hashed-moves.js';
 import { OPENING_BRACE } from './key-move.js';
@@ -57,8 +58,10 @@ async function moveKeys(
     for (const server of servers) await server.save();
   };
   report('applying the write-ahead logs');
-  for (const storage of storages)
+  for (const storage of storages) {
+    await repeatDeletes(storage, view);
     servers.push(await StoppedServer.replayed(storage, storage.store));
+  }
   const [hashed, causal] = [new HashedMoves(servers, view), new CausalMoves(servers, view)];
   hashed.resolveIntents();
   await save();

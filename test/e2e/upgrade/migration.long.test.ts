@@ -80,16 +80,10 @@ test.each(['516481ae-3', '516481ae-4', '516481ae-e6106958-1', '516481ae-e6106958
     // A build without hash tags must not open them again.
     for (const path of paths) expect(identityIn(path)).toMatchObject({ format: 21 });
     const { client } = await served(directory, paths.length);
-    // A deleted key that has come back fails the test last, so that it hides no other fault.
-    const revived: string[] = [];
     for (const { name } of await client.admin.namespaces.list()) {
-      const space = client.namespace(name);
-      if ((await space.get('{deleted}later on')) === null) continue;
-      revived.push(name);
-      await space.delete('{deleted}later on');
+      expect([name, await client.namespace(name).get('{deleted}later on')]).toEqual([name, null]);
     }
     await expectContent(client, fixture);
-    expect(revived).toEqual([]);
   },
 );
 
