@@ -12,6 +12,9 @@ export { agoText, count, durationText, plural, secondsText, size } from '../runt
 /** Most columns of a table, except with `-o wide`. */
 const TABLE_WIDTH = 100;
 const GAP = '  ';
+const CHUNK_CHARACTERS = 64 * 1024;
+/** Has the characters that `printable` may escape. */
+const NOT_PLAIN = /[^ -[\]-~]/;
 
 /** Standard output or standard error. */
 export type Terminal = Writable & { readonly isTTY?: boolean };
@@ -53,6 +56,26 @@ export class Output {
     await this.send(`${this.json ? escapeText(JSON.stringify(json)) : paint(escapeText(text))}\n`);
   }
 
+  /**
+   * Calls `print` with a function that adds text to the output, many records for each system call.
+   * All added text is written, also after an error.
+   */
+  async inChunks(
+    print: (add: (text: string) => Promise<void> | void) => Promise<void>,
+  ): Promise<void> {
+    let chunk = '';
+    const flush = (): Promise<void> => {
+      const text = chunk;
+      chunk = '';
+      return this.write(text);
+    };
+    try {
+      await print((text) => ((chunk += text).length < CHUNK_CHARACTERS ? undefined : flush()));
+    } finally {
+      await flush();
+    }
+  }
+
   /** Returns an output whose results go to stderr, for a command that fills stdout with data. */
   toStderr(): Output {
     return new Output(this.program, this.stderr, this.stderr, this.json, this.wide);
@@ -91,7 +114,7 @@ export class Output {
 
 /** Returns `{name: text}`, or `{name_base64: …}` if the bytes are not UTF-8. */
 export function bytesField(name: string, bytes: Uint8Array | string): Record<string, string> {
-  const buffer = Buffer.from(bytes);
+  const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes);
   if (isUtf8(buffer)) return { [name]: buffer.toString('utf8') };
   return { [`${name}_base64`]: buffer.toString('base64') };
 }
@@ -101,7 +124,9 @@ export function bytesField(name: string, bytes: Uint8Array | string): Record<str
  * invalid bytes become escapes, which `printf %b` reads.
  */
 export function printable(bytes: Uint8Array | string): string {
-  const doubled = Buffer.from(bytes).toString('latin1').replaceAll('\\', '\\\\');
+  const binary = (Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes)).toString('latin1');
+  if (!NOT_PLAIN.test(binary)) return binary;
+  const doubled = binary.replaceAll('\\', '\\\\');
   return decoded(Buffer.from(doubled, 'latin1')).replaceAll(/\p{Cc}/gu, (control) =>
     control === '\n' ? '\\n' : Buffer.from(control).toString('hex').replaceAll(/../g, '\\x$&'),
   );

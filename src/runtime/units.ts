@@ -2,7 +2,10 @@
 
 /** Formats a number as `11,008`. */
 export function count(number: number): string {
-  return number.toLocaleString('en-US');
+  // The first use of a locale loads ICU's data, which takes longer than most commands.
+  return Number.isInteger(number) && number >= 0 && number < 1000
+    ? String(number)
+    : number.toLocaleString('en-US');
 }
 
 export { sizeText as size } from '../core/common/size-text.js';

@@ -19,7 +19,6 @@ import { getOrAdd } from '../../core/common/get-or-add.js';
 const PROBLEMS_SHOWN = 10;
 /** Most keys that are remembered to find duplicate rows. Later rows are not compared. */
 const MOST_KEYS = 10_000_000;
-const CHUNK_CHARACTERS = 64 * 1024;
 /** Number of records whose times to live an export reads at once from an ordered namespace. */
 const LEASES_AT_ONCE = 64;
 
@@ -263,18 +262,13 @@ async function exportRecords(session: Session, prefix: Bytes): Promise<void> {
         progress.update(() => plural(done, 'record'));
       }
     }
-    let chunk = '';
-    try {
-      for await (const line of exportLines(records())) {
-        chunk += line;
-        if (chunk.length < CHUNK_CHARACTERS) continue;
-        await output.write(chunk);
-        chunk = '';
+    await output.inChunks(async (add) => {
+      try {
+        for await (const line of exportLines(records())) await add(line);
+      } finally {
+        progress.end();
       }
-    } finally {
-      progress.end();
-      await output.write(chunk);
-    }
+    });
   });
 }
 

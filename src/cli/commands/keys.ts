@@ -9,6 +9,7 @@ import { rangeOf, type RangeOptions } from '../key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
 import { refuseUnlessOrdered } from '../keys.js';
 import { bytesField, durationText, plural, printable, recordLine, secondsText } from '../output.js';
+import type { DetailedEntry } from '../../client/internal.js';
 import type { Session } from '../session.js';
 
 interface ScanCommandOptions extends RangeOptions {
@@ -115,29 +116,29 @@ export async function scan(
       // One more than requested, to find out whether there are more.
       ...(limit !== undefined && { limit: limit + 1 }),
     });
-    let next: string | null = null;
-    let records = 0;
-    for await (const { key, value, version, ttlMs } of found) {
-      if (surroundings.interrupted.aborted) break;
-      if (next !== null) {
-        await printCursor(session, next);
-        break;
+    const lineOf = ({ key, value, version, ttlMs }: DetailedEntry): string => {
+      if (!output.json) {
+        const name = session.keyText(key);
+        return keysOnly ? name : recordLine(name, printable(value), version);
       }
-      const told = keysOnly ? {} : bytesField('value', value);
-      await output.result(
-        {
-          ...bytesField('key', key),
-          ...told,
-          version: String(version),
-          ...(ttlMs > 0 && { ttl_ms: ttlMs }),
-        },
-        keysOnly
-          ? session.keyText(key)
-          : recordLine(session.keyText(key), printable(value), version),
-      );
-      records += 1;
-      if (records === limit) next = found.cursor;
-    }
+      return JSON.stringify({
+        ...bytesField('key', key),
+        ...(!keysOnly && bytesField('value', value)),
+        version: String(version),
+        ...(ttlMs > 0 && { ttl_ms: ttlMs }),
+      });
+    };
+    let [next, records] = ['', 0];
+    await output.inChunks(async (add) => {
+      for await (const entry of found) {
+        if (surroundings.interrupted.aborted) break;
+        records += 1;
+        if (records > (limit ?? Infinity)) break;
+        if (records === limit) next = found.cursor ?? '';
+        await add(`${lineOf(entry)}\n`);
+      }
+    });
+    if (records > (limit ?? Infinity)) await printCursor(session, next);
   });
 }
 
