@@ -1,2 +1,2 @@
 #!/usr/bin/env node
-import('./launch.mjs').then(({ launch }) => launch('kvs-client', 'client-main.js'));
+require('./launch.js')('client');

@@ -4,4 +4,4 @@
 const options = [...process.execArgv, process.env.NODE_OPTIONS].join(' ');
 if (!/--(import|(experimental-)?loader)\b/.test(options)) process.env.UV_THREADPOOL_SIZE ||= '24';
 
-import('./launch.mjs').then(({ launch }) => launch('kvs-server', 'server-main.js'));
+require('./launch.js')('server');

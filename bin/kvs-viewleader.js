@@ -1,2 +1,2 @@
 #!/usr/bin/env node
-import('./launch.mjs').then(({ launch }) => launch('kvs-viewleader', 'viewleader-main.js'));
+require('./launch.js')('viewleader');

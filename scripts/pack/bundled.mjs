@@ -6,6 +6,23 @@ const read = (path) => readFileSync(new URL(`../../${path}`, import.meta.url), '
 
 /** In the modules that applications import. */
 export const IN_LIBRARIES = ['@bufbuild/protobuf'];
+const PROTOBUFJS = 'aspromise base64 codegen eventemitter fetch float path pool utf8';
+/**
+ * In dist/programs. Every start needs the first three. protobufjs, which the packages of gRPC need,
+ * has an install script, so pnpm would refuse it as a dependency.
+ */
+export const IN_PROGRAMS = [
+  ...IN_LIBRARIES,
+  'commander',
+  'picocolors',
+  '@grpc/grpc-js',
+  '@grpc/proto-loader',
+  '@js-sdsl/ordered-map',
+  'lodash.camelcase',
+  'long',
+  'protobufjs',
+  ...PROTOBUFJS.split(' ').map((name) => `@protobufjs/${name}`),
+];
 /** In the page of the console. */
 export const IN_CONSOLE = ['preact', 'uplot'];
 const SNAPPY = 'classic-level/deps/snappy/snappy';

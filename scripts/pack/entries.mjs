@@ -13,7 +13,7 @@ const FORMATS = [
 ];
 
 /** CommonJS has no `import.meta`. */
-const OWN_URL = {
+export const OWN_URL = {
   define: { 'import.meta.url': 'ownUrl' },
   banner: {
     js: `'use strict';\nconst ownUrl = require('node:url').pathToFileURL(__filename).href;`,

@@ -12,7 +12,7 @@ import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
 
 import { completePage, GENERATED } from '../docs/generated.mjs';
-import { IN_CONSOLE, IN_LEVELDB, IN_LIBRARIES, termsOf } from './bundled.mjs';
+import { IN_CONSOLE, IN_LEVELDB, IN_LIBRARIES, IN_PROGRAMS, termsOf } from './bundled.mjs';
 import { declarationsOf } from './declarations.mjs';
 import { writeEntry } from './entries.mjs';
 
@@ -140,7 +140,7 @@ async function writeServer(root, declared) {
     '.': await entry(EMBEDDED, traceOfPrograms(root)),
     './testing': await entry(TESTING),
   };
-  const bundled = [...IN_LIBRARIES, ...IN_CONSOLE, ...IN_LEVELDB];
+  const bundled = [...IN_PROGRAMS, ...IN_CONSOLE, ...IN_LEVELDB];
   finish('server', root, entries, bundled, {
     bin,
     dependencies: { ...dependencies, ...partsOfSdk() },

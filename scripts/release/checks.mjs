@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { IN_CONSOLE, IN_LEVELDB, IN_LIBRARIES } from '../pack/bundled.mjs';
+import { IN_CONSOLE, IN_LEVELDB, IN_PROGRAMS } from '../pack/bundled.mjs';
 
 export const CHART = 'deploy/helm/kvs';
 
@@ -71,7 +71,7 @@ export function billOfMaterials(root) {
 }
 
 function isBundled(name) {
-  return [...IN_LIBRARIES, ...IN_CONSOLE, ...IN_LEVELDB].includes(name);
+  return [...IN_PROGRAMS, ...IN_CONSOLE, ...IN_LEVELDB].includes(name);
 }
 
 /** Returns a line for each package. Throws if its licences are not all permissive. */

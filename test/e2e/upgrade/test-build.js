@@ -2,39 +2,25 @@
 // in the version numbers that they state.
 //
 //   node test/e2e/upgrade/test-build.js DIRECTORY NAME OLDEST_PROTOCOL NEWEST_PROTOCOL
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import assert from 'node:assert/strict';
+import { cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import process from 'node:process';
-
-import { build } from 'esbuild';
 
 const ROOT = resolve(import.meta.dirname, '../../..');
 const [directory, name, oldest, newest] = process.argv.slice(2);
 const stated = { name, oldestProtocol: Number(oldest), newestProtocol: Number(newest) };
+const BUILD = /(?<=\bBUILD = )\{ name: .*?\}/;
 
-const later = {
-  name: 'later-release',
-  setup({ onLoad }) {
-    onLoad({ filter: /\/core\/common\/build\.js$/ }, ({ path }) => ({
-      contents: `${readFileSync(path, 'utf8')}\nObject.assign(BUILD, ${JSON.stringify(stated)});`,
-    }));
-  },
-};
-
-await build({
-  entryPoints: ['client', 'server', 'viewleader', 'backup'].map(
-    (one) => `${ROOT}/dist/cli/${one}-main.js`,
-  ),
-  entryNames: '[name]',
-  outdir: join(directory, 'dist/programs'),
-  bundle: true,
-  splitting: true,
-  format: 'esm',
-  platform: 'node',
-  packages: 'external',
-  logLevel: 'warning',
-  plugins: [later],
-});
+const programs = join(directory, 'dist/programs');
+cpSync(join(ROOT, 'dist/programs'), programs, { recursive: true });
+const stating = readdirSync(programs)
+  .map((file) => [join(programs, file), readFileSync(join(programs, file), 'utf8')])
+  .filter(([, text]) => BUILD.test(text));
+// The script of the client, and a module of the daemons.
+assert.equal(stating.length, 2);
+for (const [path, text] of stating)
+  writeFileSync(path, text.replace(BUILD, JSON.stringify(stated)));
 cpSync(join(ROOT, 'bin'), join(directory, 'bin'), { recursive: true });
 symlinkSync(join(ROOT, 'dist/leveldb'), join(directory, 'dist/leveldb'));
 symlinkSync(join(ROOT, 'node_modules'), join(directory, 'node_modules'));
