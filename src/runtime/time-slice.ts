@@ -22,11 +22,14 @@ export class TimeSlice {
   /** When the last slice ended with work left; Infinity if none was left. */
   private endedMs = Infinity;
 
-  constructor(private readonly cpuMs = usedCpuMs) {}
+  constructor(
+    private readonly cpuMs = usedCpuMs,
+    private readonly longestMs: number = SLICE_MS.most,
+  ) {}
 
   begin(now: number): void {
     this.beganMs = now;
-    this.mostMs = Math.min(SLICE_MS.most, now - this.endedMs);
+    this.mostMs = Math.min(this.longestMs, now - this.endedMs);
     this.endedMs = Infinity;
     if (this.mostMs > SLICE_MS.usual) this.beganCpuMs = this.cpuMs();
   }

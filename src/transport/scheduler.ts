@@ -8,6 +8,8 @@ import { FairQueue, type Share } from './fair-queue.js';
  * middle two are longer on a busy machine: see `TimeSlice`.
  */
 export const PART_MS = 5;
+/** Longer parts would admit more work than a busy server finishes, and delay its pings, ms. */
+export const LONGEST_MS = 40;
 /** A connection keeps its turn for this time, so that short steps get a fair part, too. */
 const QUANTUM_MS = 1;
 /** Most turns in a row without bulk steps of new connections, while small requests are left. */
@@ -21,7 +23,7 @@ class Steps extends FairQueue<() => void> {
 
   constructor(cpuMs?: () => number) {
     super();
-    this.slice = new TimeSlice(cpuMs);
+    this.slice = new TimeSlice(cpuMs, LONGEST_MS);
   }
 }
 
@@ -59,7 +61,7 @@ export class Scheduler {
     this.steps = this.prompt = new Steps(() => 0);
     this.bulk = new Steps(cpuMs);
     this.newBulk = new Steps(now);
-    this.accepting = new TimeSlice(cpuMs);
+    this.accepting = new TimeSlice(() => 0, LONGEST_MS);
     this.queues = [this.prompt, this.bulk, this.newBulk];
   }
 

@@ -3,7 +3,13 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 
 import { Semaphore } from '../../src/transport/fair-queue.js';
-import { COPIED_BYTES, PART_MS, Scheduler, YIELDED_TURNS } from '../../src/transport/scheduler.js';
+import {
+  COPIED_BYTES,
+  LONGEST_MS,
+  PART_MS,
+  Scheduler,
+  YIELDED_TURNS,
+} from '../../src/transport/scheduler.js';
 
 /** Returns a scheduler whose time passes only by work. */
 function open() {
@@ -106,9 +112,12 @@ test('a backlog of small requests gets as much time as the rest of a long turn',
   }
   await nextTurn();
   expect(done).toHaveLength(PART_MS);
-  pass(60);
+  pass(20);
   await nextTurn();
-  expect(done).toHaveLength(PART_MS + 60);
+  expect(done).toHaveLength(PART_MS + 20);
+  pass(900);
+  await nextTurn();
+  expect(done).toHaveLength(PART_MS + 20 + LONGEST_MS);
 });
 
 test('the backlog of new connections yields to small requests, but not for ever', async () => {

@@ -227,8 +227,11 @@ test('memory: calls that were reset count until their work has ended, and furthe
   const fields = requestFields(KVService.put.path);
   const request = message(Buffer.alloc(0));
   for (let id = 1; id < 2000; id += 2) {
-    client.send(headers(id, fields, Flag.EndHeaders), data(id, request, Flag.EndStream), reset(id));
+    client.send(headers(id, fields, Flag.EndHeaders), data(id, request, Flag.EndStream));
   }
+  // A call that is reset while it waits is not begun at all.
+  await client.find(({ stream }) => stream === 1999);
+  for (let id = 1; id < 2000; id += 2) client.send(reset(id));
   client.send(headers(2001, fields, Flag.EndHeaders));
   const refusal = await client.find(({ stream }) => stream === 2001);
   expect(refusal!.payload.toString()).toContain('OVERLOADED');

@@ -157,9 +157,10 @@ export class ServerConnection extends Http2Connection {
    * meanwhile are not begun, because their work would keep an overloaded server overloaded.
    */
   protected override readRest(): void {
+    // A paused socket passes its chunks to `receive` as one.
+    if (this.rest !== null && this.rest.length <= SMALL_CHUNK_BYTES && !this.isHeld)
+      this.socket.read();
     if (!this.isDirect && this.rest !== null) {
-      // A paused socket passes its chunks to `receive` as one.
-      if (this.rest.length <= SMALL_CHUNK_BYTES) this.socket.read();
       this.isPrompt &&= this.rest.length <= SMALL_CHUNK_BYTES;
       this.givenUp = this.reader.resetsIn(this.rest);
     }
