@@ -1,3 +1,4 @@
+import { BUILD } from '../../../core/common/build.js';
 import type { Prng } from '../../checkers/prng.js';
 import type { Registrant } from '../../../core/view-leader/registration.js';
 import { ViewLeader } from '../../../core/view-leader/view-leader.js';
@@ -18,6 +19,7 @@ const NEW_SERVER: Registrant = {
   start: 1,
   clusterId: '',
   epoch: 0,
+  build: BUILD,
 };
 
 /**
