@@ -1,2 +1,2 @@
 #!/usr/bin/env node
-require('./launch.js')('client');
+void require('./launch.js')('client');

@@ -4,4 +4,4 @@
 const options = [...process.execArgv, process.env.NODE_OPTIONS].join(' ');
 if (!/--(import|(experimental-)?loader)\b/.test(options)) process.env.UV_THREADPOOL_SIZE ||= '24';
 
-require('./launch.js')('server');
+void require('./launch.js')('server');

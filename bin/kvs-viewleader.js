@@ -1,2 +1,2 @@
 #!/usr/bin/env node
-require('./launch.js')('viewleader');
+void require('./launch.js')('viewleader');

@@ -11,7 +11,7 @@ import {
 } from 'node:fs';
 import { basename, dirname, join, relative, resolve } from 'node:path';
 
-import { completePage, ROOT } from './generated.mjs';
+import { completePage, ROOT } from './generated.ts';
 import { slugify } from './vitepress/markdown.mjs';
 
 /** Matches code, which stays as it is, or else the target of a link or an image. */

@@ -9,7 +9,7 @@ import process from 'node:process';
 
 import { build } from 'vitepress';
 
-import { ROOT } from './generated.mjs';
+import { ROOT } from './generated.ts';
 import { Pages } from './pages.mjs';
 import { writeReference } from './reference.mjs';
 

@@ -102,7 +102,10 @@ void store.failed.then(fail);
 
 // The next owner creates missing sockets again. An emptied directory may get another store.
 const check = setInterval(() => ownership.isIntact('.') || abandon(), CHECK_MS);
-ownership.onUnused = async (hasClosed) => {
+ownership.onUnused = (hasClosed) => void stop(hasClosed);
+await ownership.serve(store.listen);
+
+async function stop(hasClosed: boolean): Promise<void> {
   // The next command of a script may copy or remove the directory. The log has every write.
   if (!hasClosed || !ownership.isIntact('.')) process.exit();
   clearInterval(check);
@@ -112,5 +115,4 @@ ownership.onUnused = async (hasClosed) => {
   await store.stop();
   await ownership.release();
   process.exit();
-};
-await ownership.serve(store.listen);
+}

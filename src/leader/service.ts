@@ -98,6 +98,7 @@ export function leaderService(
       if (senderOf(call).role !== Role.User) roles.onProbe(request);
       done(null, { ...roles.list(), relayed: false });
     },
+    // oxlint-disable-next-line typescript/no-misused-promises -- the listener handles a rejection
     register: (call, done) =>
       standsBy(done) ? undefined : register(gate, call, heartbeatIntervalMs, done),
     heartbeat: (call) => {

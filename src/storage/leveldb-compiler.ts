@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path';
 import process from 'node:process';
 import { promisify } from 'node:util';
 
-/** What scripts/leveldb/build.mjs writes to `sources.json`. */
+/** What scripts/leveldb/build.ts writes to `sources.json`. */
 interface Sources {
   /** Text by path, with the patch applied, and with the headers of Node.js. */
   readonly files: Record<string, string>;

@@ -16,7 +16,7 @@ interface PatchedBinding {
   crc32c(bytes: Uint8Array): number;
 }
 
-/** The JavaScript of classic-level, as scripts/leveldb/build.mjs bundles it. */
+/** The JavaScript of classic-level, as scripts/leveldb/build.ts bundles it. */
 interface Bundle {
   readonly ClassicLevel: typeof Level.ClassicLevel;
   /** The functions that the class calls. It is empty until a binary is loaded. */

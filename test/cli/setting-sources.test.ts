@@ -33,7 +33,7 @@ async function read({ argv = [], env = {}, yaml = '' }: Sources): Promise<Record
   } finally {
     for (const name of Object.keys(env)) delete process.env[name];
   }
-  return { ...program.opts(), launch: launchOf('a')?.options };
+  return { ...program.opts<Record<string, unknown>>(), launch: launchOf('a')?.options };
 }
 
 test.each([

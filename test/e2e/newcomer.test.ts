@@ -94,10 +94,10 @@ beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'kvs-newcomer-'));
   cwd = join(directory, 'app');
   mkdirSync(cwd);
-  const install = lineOf('README.md', /npm install /);
+  const install = lineOf('docs/install.md', /npm install .*\.tgz/);
   for (const path of install.match(/\S+\.tgz/g) ?? []) {
     const packed = Object.values(tarballs()).find((one) => basename(one) === basename(path));
-    if (packed === undefined) throw new Error(`README.md names ${path}, which was not packed`);
+    if (packed === undefined) throw new Error(`install.md names ${path}, which was not packed`);
     cpSync(packed, join(cwd, path));
   }
   await run(install, '');

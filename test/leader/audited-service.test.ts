@@ -44,7 +44,7 @@ test('changes are recorded with their arguments, but without secrets', async () 
   ) as typeof handlers;
   const call = async (name: string, request: object): Promise<void> => {
     const sender = userCalled('root', '::1');
-    await recorded[name]!({ request, sender }, () => undefined);
+    await Promise.resolve(recorded[name]!({ request, sender }, () => undefined));
   };
   const secret = Buffer.from('secret');
   await call('CreateToken', { name: 'alice', hash: secret, expiresMs: 9, prefix: Buffer.of(0xff) });

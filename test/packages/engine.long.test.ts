@@ -208,7 +208,7 @@ test('the server package takes binaries of other platforms, but not of another p
   const ENGINES = temporaryDirectory();
   const options = { env: { ...process.env, ENGINES }, encoding: 'utf8', stdio: 'pipe' } as const;
   const pack = (): string =>
-    execFileSync(process.execPath, [join(ROOT, 'scripts/pack/main.mjs'), ENGINES], options);
+    execFileSync(process.execPath, [join(ROOT, 'scripts/pack/main.ts'), ENGINES], options);
   const other = BINARY.replace(process.platform, 'other');
   fs.cpSync(BUILT, join(ENGINES, other));
   const listed = execFileSync('tar', ['-tzf', pack().trim().split('\n')[1]!], options);

@@ -53,15 +53,15 @@ function dependingOn(licenses: Record<string, string | undefined>): Record<strin
 }
 
 function commit(files: Record<string, string> = {}): void {
-  for (const path of ['scripts/release', 'scripts/pack/bundled.mjs', '.gitignore']) {
+  for (const path of ['scripts/release', 'scripts/pack', '.gitignore']) {
     cpSync(join(ROOT, path), join(cwd, path), { recursive: true });
   }
   write({
     ...dependingOn({ fine: '(Apache-2.0 AND BSD-3-Clause)' }),
     'CHANGELOG.md': '# Changelog\n\n## 1.2.3 (2030-01-01)\n\n## 1.2.2\n',
-    'README.md': 'npm install ../kvs/kvsdb-client-1.2.3.tgz\n',
+    'docs/install.md': 'npm install ../kvs/kvsdb-client-1.2.3.tgz\n',
     Makefile: 'build:\n\ttest ! -e dist\ntest:\n\ttest -e "$$TEST_TARBALLS/packed.tgz"\n',
-    'scripts/pack/main.mjs':
+    'scripts/pack/main.ts':
       "(await import('node:fs')).writeFileSync(`${process.argv[2]}/packed.tgz`, 'abc');",
     ...files,
   });
@@ -72,7 +72,7 @@ function commit(files: Record<string, string> = {}): void {
 }
 
 const release = () =>
-  spawnSync(process.execPath, ['scripts/release/main.mjs'], { cwd, encoding: 'utf8' });
+  spawnSync(process.execPath, ['scripts/release/main.ts'], { cwd, encoding: 'utf8' });
 
 function refusal(): string {
   const { status, stderr } = release();
@@ -102,7 +102,7 @@ test.each(['README.md', 'src/new.ts'])('refuses a tree in which %s is not commit
 
 test.each([
   ['CHANGELOG.md', '## 1.2.2\n\n## 1.2.3\n'],
-  ['README.md', 'npm install kvsdb-server-1.2.2.tgz'],
+  ['docs/install.md', 'npm install kvsdb-server-1.2.2.tgz'],
   ['package-lock.json', '{ "version": "1.2.2" }'],
   ['deploy/helm/kvs/Chart.yaml', "version: 1.2.3\nappVersion: '1.2.2'\n"],
 ])('refuses another version in %s', (path, text) => {

@@ -30,7 +30,7 @@ export function tarballs(): Record<PackageName, string> {
   if (given === undefined && !existsSync(packed)) {
     mkdirSync(shared, { recursive: true });
     const own = mkdtempSync(join(shared, 'packing-'));
-    execFileSync(process.execPath, [join(ROOT, 'scripts/pack/main.mjs'), own]);
+    execFileSync(process.execPath, [join(ROOT, 'scripts/pack/main.ts'), own]);
     try {
       renameSync(own, packed);
     } catch (error) {

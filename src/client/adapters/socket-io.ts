@@ -105,6 +105,7 @@ class Adapters implements Shared {
     this.onOpen(adapter);
     // Clients wait until the other servers count this one, or `fetchSockets` would miss them.
     const joined = adapter.init();
+    // oxlint-disable-next-line typescript/no-misused-promises -- `init` never rejects
     nsp.use(async (_, next) => {
       await joined;
       next();

@@ -104,7 +104,7 @@ export function usePolling<T>(
     const run = async (): Promise<void> => {
       if (isOver) return;
       if (document.hidden) {
-        document.addEventListener('visibilitychange', run, { once: true });
+        document.addEventListener('visibilitychange', () => void run(), { once: true });
         return;
       }
       let refusal: CallRefusal | null = null;

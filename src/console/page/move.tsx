@@ -54,7 +54,7 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
   }
   const { paused, phase, cancelled, waitsFor, number } = move;
   const runs = isMoving(cluster);
-  const toggle = () => action.run(() => call('pause', { paused: !paused }).then(reload));
+  const toggle = () => void action.run(() => call('pause', { paused: !paused }).then(reload));
   const waits = phase === 'blocked' || (phase === 'moving' && waitsFor !== '');
   const moving = runs && cancelled ? 'Moving back' : (PHASES[phase] ?? 'Idle');
   const isChecking = phase === 'dropping' && move.recordsToCheck > 0;

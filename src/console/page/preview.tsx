@@ -92,7 +92,7 @@ export function DrainDialog({ cluster, server, onClose }: DialogProps & { server
           class="primary"
           disabled={preview.data === undefined}
           aria-busy={action.isBusy}
-          onClick={(event) => drain(event.currentTarget)}
+          onClick={(event) => void drain(event.currentTarget)}
         >
           Drain server {ordinal}
         </button>

@@ -118,7 +118,7 @@ function ServerTable({ cluster, reload, onDrain, ...choice }: TableProps) {
               key={server.ordinal}
               {...{ server, most, ...choice }}
               rate={rates[server.ordinal]}
-              onAct={() => act(server)}
+              onAct={() => void act(server)}
             />
           )),
         ])}

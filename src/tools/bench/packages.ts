@@ -35,7 +35,7 @@ export const PACKAGES: Scenario = {
 
 /** Packs and installs the packages, which needs the registry. */
 async function measurePackages(runner: Runner, directory: string): Promise<void> {
-  const pack = [join(ROOT, 'scripts/pack/main.mjs'), directory];
+  const pack = [join(ROOT, 'scripts/pack/main.ts'), directory];
   const tarballs = execFileSync(process.execPath, pack, { encoding: 'utf8' }).trim().split('\n');
   const client = install(join(directory, 'client'), [tarballs[0]!]);
   const both = install(join(directory, 'both'), tarballs);

@@ -90,7 +90,7 @@ start_api() { # start_api WHAT OPTIONS…: ends the running API server as a cras
 check_objects() {
   local path first
   path=$(maps default)
-  await 30 done get /api/v1/namespaces/default "$OUTCOME" >/dev/null
+  await 30 'done' get /api/v1/namespaces/default "$OUTCOME" >/dev/null
   k create configmap one --from-literal v=1 >/dev/null
   check 'create, get' "$(k get configmap one -o 'jsonpath={.data.v}')" 1
   check 'second create is refused' "$(map one 9 | send POST "$path" "$OUTCOME")" '409 AlreadyExists'
@@ -121,7 +121,7 @@ check_custom_resources() {
     versions: [{name: "v1", served: true, storage: true,
       schema: {openAPIV3Schema: {type: "object", "x-kubernetes-preserve-unknown-fields": true}}}]}}' |
     send POST /apis/apiextensions.k8s.io/v1/customresourcedefinitions >/dev/null
-  await 60 done get $WIDGETS "$OUTCOME" >/dev/null
+  await 60 'done' get $WIDGETS "$OUTCOME" >/dev/null
   for name in a b c; do echo "$name" | widget "$name" | send POST $WIDGETS >/dev/null; done
   check 'custom resources' "$(get $WIDGETS '[.items[].metadata.name]')" '["a","b","c"]'
 }
@@ -179,7 +179,7 @@ check_watch() { # check_watch NAMESPACE FROM [FAULT]
   check "watch from a past version, $2" "$(await 30 "$past" events)" "$past"
   if [ -n "${3:-}" ]; then
     timeout 60 sh -c "$3" || fail 'the command in FAULT'
-    check 'answers again after the fault' "$(await 60 done get "$(maps "$1")/before" "$OUTCOME")" done
+    check 'answers again after the fault' "$(await 60 'done' get "$(maps "$1")/before" "$OUTCOME")" 'done'
   fi
   put "$1" b 3
   check "watch goes on, $2" "$(await 30 "$past ADDED:3" events)" "$past ADDED:3"
@@ -204,7 +204,7 @@ make_large() {
     jq -Rc --arg name "m$i" '{metadata: {name: $name}, data: {v: .}}' "$scratch/mebibyte" |
       send POST "$(maps large)" '.message // "done"'
   done >"$scratch/answers"
-  check 'ConfigMaps with 1 MiB of data' "$(sort -u "$scratch/answers")" done
+  check 'ConfigMaps with 1 MiB of data' "$(sort -u "$scratch/answers")" 'done'
   check 'update of such a ConfigMap' "$(get "$(maps large)/m1" '.metadata.labels.changed = "yes"' |
     send PUT "$(maps large)/m1" '.message // .data.v' | cksum)" "$(cksum <"$scratch/mebibyte")"
   check 'custom resource of 1.4 MB' \

@@ -33,7 +33,7 @@ export class Machines {
     this.sandbox = await Sandbox.start();
     // The installation outside of the sandbox fills npm's cache for the one inside.
     const pack = `cd "${this.sandbox.directory}"
-      node "${ROOT}scripts/pack/main.mjs" >&2
+      node "${ROOT}scripts/pack/main.ts" >&2
       npm install --global --prefix outside --prefer-offline --no-audit ./kvsdb-server-*.tgz >&2
       npm config get cache; npm config get registry`;
     const npm = (await output('bash', ['-ec', pack])).trim().split('\n');

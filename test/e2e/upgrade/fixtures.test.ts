@@ -37,7 +37,7 @@ function checksums(): Record<string, string> {
 }
 
 test('no released fixture changes, also not through `make fixtures`', async () => {
-  const script = join(FIXTURES, '../../scripts/fixtures.mjs');
+  const script = join(FIXTURES, '../../scripts/fixtures.ts');
   expect(await start([process.execPath, script, '--name', '0.1.0']).ended).toMatchObject({
     code: 1,
   });

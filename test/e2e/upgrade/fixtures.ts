@@ -1,4 +1,4 @@
-// The folders of test/fixtures, which scripts/fixtures.mjs has written.
+// The folders of test/fixtures, which scripts/fixtures.ts has written.
 import { createHash } from 'node:crypto';
 import { mkdirSync, readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';

@@ -157,7 +157,7 @@ export class KvsAdapter extends ClusterAdapter {
 
   override addAll(sid: string, rooms: Set<string>): void {
     this.#recovery?.join(sid, rooms);
-    super.addAll(sid, rooms);
+    void super.addAll(sid, rooms);
     // A socket joins the room of its id when it connects, after the middleware.
     const socket = this.nsp.sockets.get(sid);
     if (socket === undefined) return;
@@ -173,7 +173,7 @@ export class KvsAdapter extends ClusterAdapter {
 
   override del(sid: string, room: string): void {
     this.#recovery?.leave(sid, room);
-    super.del(sid, room);
+    void super.del(sid, room);
   }
 
   override delAll(sid: string): void {

@@ -1,7 +1,7 @@
 // Writes test/fixtures/NAME: what a build stores, and its .proto files. Later builds are tested
 // against them, so an existing folder is never replaced. Needs a build.
 //
-//   node scripts/fixtures.mjs [--name NAME] [--servers N] [--build CHECKOUT] [--later CHECKOUT]
+//   node scripts/fixtures.ts [--name NAME] [--servers N] [--build CHECKOUT] [--later CHECKOUT]
 //
 // --build: the built checkout that writes the data; default: this one.
 // --later: one that continues with the data after a crash.
@@ -13,8 +13,19 @@ import { join, resolve } from 'node:path';
 import process from 'node:process';
 import { parseArgs } from 'node:util';
 
+import type * as Library from '../dist/client/index.js';
 import { BUILD } from '../dist/core/common/build.js';
+import type { Daemon, LocalCluster } from '../dist/tools/harness/local-cluster.js';
 import { withClusters } from '../dist/tools/harness/temporary-clusters.js';
+
+type Client = Library.KvsClient;
+
+/** What the tests expect of a namespace: the hashes of its values, and their versions, by key. */
+interface Written {
+  readonly settings: object;
+  readonly values: Record<string, string>;
+  readonly versions: Record<string, unknown>;
+}
 
 const ROOT = resolve(import.meta.dirname, '..');
 const { values: given } = parseArgs({
@@ -38,24 +49,30 @@ const SETTINGS = {
   hashed: { kind: 'hashed', ttlMs: LONG_MS, previous: true, maxBytes: 2 ** 30 },
   ordered: { kind: 'ordered', history: { ms: LONG_MS, bytes: 2 ** 24 } },
   causal: { kind: 'causal' },
-};
-const sha256 = (value) => createHash('sha256').update(value).digest('hex');
-const namespaces = Object.fromEntries(
+} as const;
+const sha256 = (value: string | Buffer): string => createHash('sha256').update(value).digest('hex');
+const namespaces: Record<string, Written> = Object.fromEntries(
   Object.entries(SETTINGS).map(([name, settings]) => [
     name,
     { settings, values: {}, versions: {} },
   ]),
 );
 
-async function set(client, name, key, value, options) {
-  namespaces[name].values[key] = sha256(value);
+async function set(
+  client: Client,
+  name: string,
+  key: string,
+  value: string | Buffer,
+  options = {},
+) {
+  namespaces[name]!.values[key] = sha256(value);
   const result = await client.namespace(name).set(key, value, options);
-  if (name !== 'causal') namespaces[name].versions[key] = result.version;
+  if (name !== 'causal') namespaces[name]!.versions[key] = result.version;
   return result;
 }
 
 /** Writes small, empty and large values into each namespace, and deletes some. */
-async function fill(client, round) {
+async function fill(client: Client, round: string): Promise<void> {
   for (const name of Object.keys(SETTINGS)) {
     await set(client, name, `${round}/small`, `${name} ${round}`);
     await set(client, name, `${round}/empty`, '');
@@ -66,14 +83,14 @@ async function fill(client, round) {
     if (name === 'causal') continue;
     const writes = ['a', 'b', 'c'].map((key) => ({ key: `${round}/${key}`, value: key }));
     await client.namespace(name).setr(writes);
-    for (const { key, value } of writes) namespaces[name].values[key] = sha256(value);
+    for (const { key, value } of writes) namespaces[name]!.values[key] = sha256(value);
   }
 }
 
 /** Creates the namespaces, a former revision, a lease and a user. Returns what tests check. */
-async function prepare(client) {
+async function prepare(client: Client): Promise<object> {
   const { admin } = client;
-  for (const name of ['hashed', 'ordered', 'causal']) {
+  for (const name of ['hashed', 'ordered', 'causal'] as const) {
     await admin.namespaces.create(name, SETTINGS[name]);
   }
   const { version: revision } = await set(client, 'ordered', 'overwritten', 'former');
@@ -93,7 +110,7 @@ async function prepare(client) {
 }
 
 /** Writes keys with braces. One of the engine is deleted in the log. */
-async function fillTagged(client, round) {
+async function fillTagged(client: Client, round: string): Promise<void> {
   for (const name of Object.keys(SETTINGS)) {
     const space = client.namespace(name);
     for (const tag of ['a', 'b', 'c', 'user:1', 'user:2', 'user:3']) {
@@ -109,24 +126,24 @@ async function fillTagged(client, round) {
     if (round === 'engine') await set(client, name, '{deleted}later on', 'value');
     for (const key of [`{deleted}${round}`, ...(round === 'log' ? ['{deleted}later on'] : [])]) {
       await space.delete(key);
-      delete namespaces[name].values[key];
-      delete namespaces[name].versions[key];
+      delete namespaces[name]!.values[key];
+      delete namespaces[name]!.versions[key];
     }
     if (name === 'causal') continue;
     const writes = ['a', 'b', 'c'].map((tag) => ({ key: `{${tag}}${round}/setr`, value: tag }));
     await space.setr(writes);
-    for (const { key, value } of writes) namespaces[name].values[key] = sha256(value);
+    for (const { key, value } of writes) namespaces[name]!.values[key] = sha256(value);
   }
 }
 
-async function startAll(cluster, daemons) {
-  for (const daemon of daemons) daemon.spawn(['--listen', daemon.lastPorts.listen]);
+async function startAll(cluster: LocalCluster, daemons: readonly Daemon[]): Promise<void> {
+  for (const daemon of daemons) daemon.spawn(['--listen', daemon.lastPorts!.listen]);
   await Promise.all(daemons.map((daemon) => daemon.ready()));
   await cluster.settled(cluster.servers.length, SETTLE_MS);
 }
 
 await withClusters(async (create, directory) => {
-  const [installed, folder] = ['installed', 'fixture'].map((name) => join(directory, name));
+  const [installed, folder] = [join(directory, 'installed'), join(directory, 'fixture')];
   const servers = Number(given.servers);
   const alone = servers === 1 ? ['--replicas', '1', '--min-in-sync', '1'] : [];
   const cluster = create({
@@ -135,12 +152,13 @@ await withClusters(async (create, directory) => {
     leaderOptions: ['--machine', 'fixture', '--down-after', '5s', ...alone],
     serverOptions: ['--machine', 'fixture'],
   });
-  const install = (checkout) => {
+  const install = (checkout: string): Promise<typeof Library> => {
     rmSync(installed, { force: true });
     symlinkSync(resolve(checkout), installed);
     return import(resolve(checkout, 'dist/client/index.js'));
   };
-  const connectWith = ({ connect }) => connect({ ...cluster.clientOptions, timeoutMs: 30_000 });
+  const connectWith = ({ connect }: typeof Library): Promise<Client> =>
+    connect({ ...cluster.clientOptions, timeoutMs: 30_000 });
   mkdirSync(folder);
   const library = await install(given.build);
   await cluster.start(servers);
@@ -154,7 +172,7 @@ await withClusters(async (create, directory) => {
   await startAll(cluster, cluster.servers);
   await fill(client, 'log');
   // The replicas of the first server lack the last writes.
-  if (servers > 1) await cluster.servers[0].kill();
+  if (servers > 1) await cluster.servers[0]!.kill();
   await fillTagged(client, 'log');
   await client.close();
   if (given.later === undefined) {

@@ -2,7 +2,10 @@
 // terms. All other dependencies stay packages of their own, with their own licence files.
 import { readFileSync } from 'node:fs';
 
-const read = (path) => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8');
+import type { Metafile } from 'esbuild';
+
+const read = (path: string): string =>
+  readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8');
 
 /** In the modules that applications import. */
 export const IN_LIBRARIES = ['@bufbuild/protobuf'];
@@ -41,26 +44,27 @@ export const IN_LEVELDB = [
 ];
 
 /** Throws if a build of esbuild contains code of a package that is not in `names`. */
-export function checkBundled(metafile, names) {
+export function checkBundled(metafile: Metafile, names: readonly string[]): void {
   for (const path of Object.keys(metafile.inputs)) {
     const [, name] = /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path) ?? [];
     if (name !== undefined && !names.includes(name)) {
-      throw new Error(`${name} is bundled without its licence: add it to scripts/pack/bundled.mjs`);
+      throw new Error(`${name} is bundled without its licence: add it to scripts/pack/bundled.ts`);
     }
   }
 }
 
 /** Returns the copyright notices and licences of the packages. */
-export function termsOf(names) {
+export function termsOf(names: readonly string[]): string {
   return names.map((name) => `--- ${name} ---\n\n${licenseOf(name).trim()}\n`).join('\n');
 }
 
-function licenseOf(name) {
+function licenseOf(name: string): string {
   if (name === SNAPPY) return read(`node_modules/${name}/COPYING`);
   if (name === 'maybe-combine-errors') return read(`node_modules/${name}/LICENSE.md`);
   if (name !== '@bufbuild/protobuf') return read(`node_modules/${name}/LICENSE`);
   // This package has its terms only in the comments at the top of its files.
-  const headOf = (file) => /^(?:\/\/.*\n)+/.exec(read(`node_modules/${name}/dist/esm/${file}`))[0];
+  const headOf = (file: string): string =>
+    /^(?:\/\/.*\n)+/.exec(read(`node_modules/${name}/dist/esm/${file}`))![0];
   const heads = ['wire/binary-encoding.js', 'wire/varint.js'].map(headOf);
   return heads.join('\n').replace(/^\/\/ ?/gm, '');
 }

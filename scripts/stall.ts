@@ -5,12 +5,19 @@ import { execFileSync, spawn } from 'node:child_process';
 import process from 'node:process';
 import { setTimeout as pause } from 'node:timers/promises';
 
-const [command, ...args] = process.argv.slice(2);
+interface Process {
+  readonly pid: number;
+  readonly parent: number;
+  readonly state: string;
+  readonly line: string;
+}
+
+const [command = '', ...args] = process.argv.slice(2);
 const child = spawn(command, args, { stdio: 'inherit' });
-let stopped = [];
+let stopped: Process[] = [];
 
 child.once('exit', (code) => process.exit(code ?? 1));
-for (const name of ['SIGINT', 'SIGTERM']) process.once(name, () => child.kill(name));
+for (const name of ['SIGINT', 'SIGTERM'] as const) process.once(name, () => child.kill(name));
 process.once('exit', () => send('SIGCONT'));
 
 for (;;) {
@@ -26,18 +33,18 @@ for (;;) {
 }
 
 /** Returns the descendants of the command, except those that a test has stopped itself. */
-function running() {
+function running(): Process[] {
   const table = execFileSync('ps', ['-A', '-ww', '-o', 'pid=,ppid=,state=,args=']).toString();
   const all = table.split('\n').map((line) => {
     const [pid, parent, state = ''] = line.trim().split(/\s+/);
     return { pid: Number(pid), parent: Number(parent), state, line };
   });
-  const below = (pid) =>
+  const below = (pid: number): Process[] =>
     all.filter(({ parent }) => parent === pid).flatMap((one) => [one, ...below(one.pid)]);
-  return below(child.pid).filter(({ state }) => !state.startsWith('T'));
+  return below(child.pid!).filter(({ state }) => !state.startsWith('T'));
 }
 
-function send(signal) {
+function send(signal: NodeJS.Signals): void {
   for (const { pid } of stopped) {
     try {
       process.kill(pid, signal);
@@ -47,6 +54,6 @@ function send(signal) {
   }
 }
 
-function between(least, most) {
+function between(least: number, most: number): number {
   return least + Math.random() * (most - least);
 }

@@ -1,23 +1,32 @@
 // Writes the tarballs of @kvsdb/client and @kvsdb/server from dist, and prints their paths
 // (docs/decisions/0024-two-packages.md).
 //
-//   node scripts/pack/main.mjs [DIRECTORY]    default: the current directory
+//   node scripts/pack/main.ts [DIRECTORY]    default: the current directory
+//   node scripts/pack/main.ts --unpacked     writes the folders of dist/packages instead
 //
 // The variable ENGINES names a directory with binaries of the engine from other platforms.
 import { execFileSync } from 'node:child_process';
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  mkdtempDisposableSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
 
-import { completePage, GENERATED } from '../docs/generated.mjs';
-import { IN_CONSOLE, IN_LEVELDB, IN_LIBRARIES, IN_PROGRAMS, termsOf } from './bundled.mjs';
-import { declarationsOf } from './declarations.mjs';
-import { writeEntry } from './entries.mjs';
+import { completePage, GENERATED } from '../docs/generated.ts';
+import { IN_CONSOLE, IN_LEVELDB, IN_LIBRARIES, IN_PROGRAMS, termsOf } from './bundled.ts';
+import { declarationsOf } from './declarations.ts';
+import { type Conditions, type Entry, writeEntry } from './entries.ts';
+import { lockedPackages } from './locked.ts';
 
 const ROOT = resolve(import.meta.dirname, '../..');
-const read = (path) => readFileSync(join(ROOT, path), 'utf8');
+const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
 const CLIENT = join(ROOT, 'dist/client/index.js');
 const LEVELDB = 'dist/leveldb';
 const ADAPTERS = readdirSync(join(ROOT, 'src/client/adapters'))
@@ -26,12 +35,24 @@ const ADAPTERS = readdirSync(join(ROOT, 'src/client/adapters'))
 const [EMBEDDED, TESTING] = ['dist/embedded/index', 'dist/embedded/testing'];
 const PEERS = Object.keys(JSON.parse(read('packages/client/manifest.json')).peerDependencies);
 const { version, license, engines, bin, dependencies } = JSON.parse(read('package.json'));
+const SERVER = 'dist/packages/server/';
+
+/** Subpath → its conditions. */
+type Exports = Record<string, Conditions>;
+/** Entry → its declarations. */
+type Declared = ReadonlyMap<string, string>;
 
 /** Copies the files that both packages have, and completes the manifest in `packages/NAME`. */
-function finish(name, root, entries, bundled, more) {
+function finish(
+  name: string,
+  root: string,
+  entries: Exports,
+  bundled: readonly string[],
+  more: object,
+): void {
   const own = JSON.parse(read(`packages/${name}/manifest.json`));
   const subpaths = Object.keys(entries).filter((path) => path !== '.');
-  const { types, default: main } = entries['.'].require;
+  const { types, default: main } = entries['.']!.require;
   const manifest = {
     name: own.name,
     version,
@@ -45,7 +66,7 @@ function finish(name, root, entries, bundled, more) {
     // For `moduleResolution: node10`, which does not read `exports`.
     typesVersions: {
       '*': Object.fromEntries(
-        subpaths.map((path) => [path.slice(2), [entries[path].require.types]]),
+        subpaths.map((path) => [path.slice(2), [entries[path]!.require.types]]),
       ),
     },
     ...more,
@@ -57,18 +78,17 @@ function finish(name, root, entries, bundled, more) {
   writeFileSync(join(root, 'NOTICE'), [read('NOTICE'), contains, termsOf(bundled)].join('\n'));
 }
 
-async function writeClient(root, declared) {
-  const entry = (from, library) =>
+async function writeClient(root: string, declared: Declared): Promise<void> {
+  const entry = (from: string, library?: Entry['library']): Promise<Conditions> =>
     writeEntry({
       source: join(ROOT, `${from}.js`),
-      declarations: declared.get(from),
+      declarations: declared.get(from)!,
       root,
       path: `dist/${basename(from)}`,
-      library,
-      peers: library && PEERS,
+      ...(library && { library, peers: PEERS }),
     });
-  const entries = { '.': await entry('dist/client/index') };
-  const library = { entry: CLIENT, nameFor: (extension) => `./index${extension}` };
+  const entries: Exports = { '.': await entry('dist/client/index') };
+  const library = { entry: CLIENT, nameFor: (extension: string) => `./index${extension}` };
   for (const adapter of ADAPTERS) entries[`./${basename(adapter)}`] = await entry(adapter, library);
   finish('client', root, entries, IN_LIBRARIES, { sideEffects: false });
 }
@@ -77,14 +97,12 @@ async function writeClient(root, declared) {
  * Returns the parts of the AWS SDK with the versions of the lock file. The SDK requires them by
  * ranges, and its minor versions drop versions of Node.js that we support.
  */
-function partsOfSdk() {
-  const { packages } = JSON.parse(read('package-lock.json'));
-  return Object.fromEntries(
-    Object.entries(packages).flatMap(([path, locked]) => {
-      const [, name] = /^node_modules\/(@(?:aws|aws-[a-z]+|smithy)\/[^/]+)$/.exec(path) ?? [];
-      return name === undefined || locked.dev ? [] : [[name, locked.version]];
-    }),
-  );
+function partsOfSdk(): [name: string, version: string][] {
+  return lockedPackages(ROOT)
+    .filter(
+      ({ path, dev }) => !dev && /^node_modules\/@(?:aws|aws-[a-z]+|smithy)\/[^/]+$/.test(path),
+    )
+    .map((locked) => [locked.name, locked.version]);
 }
 
 /**
@@ -93,7 +111,7 @@ function partsOfSdk() {
  * here. If it tries to bundle them, its errors show the name of the module, which is the remedy.
  * Other bundlers ignore an import of a variable.
  */
-function traceOfPrograms(root) {
+function traceOfPrograms(root: string): string {
   const name = 'dist/keep-kvsdb-server-external-in-your-bundler.js';
   const imports = ['store', 'backup'].map((program) => `import './programs/${program}-main.js';\n`);
   // The programs compute the paths of these files, so only these lines get them into a build.
@@ -105,7 +123,7 @@ function traceOfPrograms(root) {
 }
 
 /** Copies the binaries in `directory`. Throws if one is of other sources, which nothing would load. */
-function addEngines(directory, target) {
+function addEngines(directory: string, target: string): void {
   const { key } = createRequire(import.meta.url)(join(target, 'classic-level.cjs'));
   const names = readdirSync(directory).filter((name) => name.endsWith('.node'));
   if (names.length === 0 || names.some((name) => !name.endsWith(`-${key}.node`))) {
@@ -115,7 +133,11 @@ function addEngines(directory, target) {
   for (const name of names) cpSync(join(directory, name), join(target, name));
 }
 
-async function writeServer(root, declared) {
+async function writeServer(
+  root: string,
+  declared: Declared,
+  pinned: readonly [string, string][],
+): Promise<void> {
   const library = { entry: CLIENT, nameFor: () => '@kvsdb/client' };
   // npm leaves out symbolic links. Without a filter, Node.js 26.1 ignores `dereference` in folders.
   const options = { recursive: true, dereference: true, filter: () => true };
@@ -125,12 +147,12 @@ async function writeServer(root, declared) {
   for (const page of Object.keys(GENERATED)) {
     writeFileSync(join(root, page), completePage(join(ROOT, page)));
   }
-  if (process.env.ENGINES) addEngines(process.env.ENGINES, join(root, LEVELDB));
+  if (process.env['ENGINES']) addEngines(process.env['ENGINES'], join(root, LEVELDB));
   // The entries keep their place in dist, from which they find the programs.
-  const entry = (path, footer) =>
+  const entry = (path: string, footer = ''): Promise<Conditions> =>
     writeEntry({
       source: join(ROOT, `${path}.js`),
-      declarations: declared.get(path),
+      declarations: declared.get(path)!,
       root,
       path,
       library,
@@ -141,27 +163,34 @@ async function writeServer(root, declared) {
     './testing': await entry(TESTING),
   };
   const bundled = [...IN_PROGRAMS, ...IN_CONSOLE, ...IN_LEVELDB];
+  const others = Object.entries(dependencies).filter(([name]) => !name.startsWith('@kvsdb/'));
   finish('server', root, entries, bundled, {
-    bin,
-    dependencies: { ...dependencies, ...partsOfSdk() },
+    bin: Object.fromEntries(
+      Object.entries<string>(bin).map(([name, path]) => [name, path.replace(SERVER, '')]),
+    ),
+    dependencies: Object.fromEntries([...others, ...pinned]),
     peerDependencies: { '@kvsdb/client': version },
     peerDependenciesMeta: { '@kvsdb/client': { optional: true } },
   });
 }
 
-const destination = resolve(process.argv[2] ?? '.');
-const staged = mkdtempSync(join(tmpdir(), 'kvs-pack-'));
-try {
-  const others = [...ADAPTERS, EMBEDDED, TESTING];
-  const declared = declarationsOf(others, PEERS, join(staged, 'declarations'));
-  await writeClient(join(staged, 'client'), declared);
-  await writeServer(join(staged, 'server'), declared);
+function pack(staged: string, destination: string): void {
   const options = ['--silent', '--ignore-scripts', '--pack-destination', destination];
   const names = execFileSync('npm', ['pack', ...options, './client', './server'], {
     cwd: staged,
     encoding: 'utf8',
   });
   for (const name of names.trim().split('\n')) process.stdout.write(`${join(destination, name)}\n`);
-} finally {
-  rmSync(staged, { recursive: true, force: true });
 }
+
+const [, , target = '.'] = process.argv;
+const isUnpacked = target === '--unpacked';
+if (isUnpacked) rmSync(join(ROOT, 'dist/packages'), { recursive: true, force: true });
+using scratch = mkdtempDisposableSync(join(tmpdir(), 'kvs-pack-'));
+const folder = isUnpacked ? join(ROOT, 'dist/packages') : scratch.path;
+const modules = [...ADAPTERS, EMBEDDED, TESTING];
+const declarations = declarationsOf(modules, PEERS, join(scratch.path, 'declarations'));
+await writeClient(join(folder, 'client'), declarations);
+// The package that contains the folders has installed the SDK, and npm must find it fitting.
+await writeServer(join(folder, 'server'), declarations, isUnpacked ? [] : partsOfSdk());
+if (!isUnpacked) pack(folder, resolve(target));

@@ -16,19 +16,25 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import process from 'node:process';
 
-import { agreedVersion, billOfMaterials, CHART, licenseList, Refusal } from './checks.mjs';
+import { agreedVersion, billOfMaterials, CHART, licenseList, Refusal } from './checks.ts';
 
 const ROOT = resolve(import.meta.dirname, '../..');
 const DESTINATION = join(ROOT, 'release');
 /** A directory with binaries of the engine from other platforms. */
-const ENGINES = process.env.ENGINES && resolve(process.env.ENGINES);
+const ENGINES = process.env['ENGINES'] && resolve(process.env['ENGINES']);
 
-const say = (text) => process.stdout.write(`release: ${text}\n`);
-const sumOf = (path) => createHash('sha256').update(readFileSync(path)).digest('hex');
-const git = (...args) => execFileSync('git', args, { cwd: ROOT, encoding: 'utf8' }).trimEnd();
+const say = (text: string): boolean => process.stdout.write(`release: ${text}\n`);
+const sumOf = (path: string): string =>
+  createHash('sha256').update(readFileSync(path)).digest('hex');
+const git = (...args: string[]): string =>
+  execFileSync('git', args, { cwd: ROOT, encoding: 'utf8' }).trimEnd();
 
 /** Runs a program, and shows its output. */
-function run(cwd, [program, ...args], variables = {}) {
+function run(
+  cwd: string,
+  [program = '', ...args]: string[],
+  variables: NodeJS.ProcessEnv = {},
+): void {
   const env = { ...process.env, ...variables };
   const { status, signal, error } = spawnSync(program, args, { cwd, env, stdio: 'inherit' });
   if (status === 0) return;
@@ -38,7 +44,7 @@ function run(cwd, [program, ...args], variables = {}) {
 }
 
 /** Copies the files of the last commit, so that nothing that git ignores reaches the build. */
-function exportCommit(sources) {
+function exportCommit(sources: string): string {
   const changes = git('status', '--porcelain', '--untracked-files=normal');
   if (changes !== '') {
     throw new Refusal('the tree is not clean', changes.split('\n'), 'commit or stash these files');
@@ -49,19 +55,19 @@ function exportCommit(sources) {
   return commit;
 }
 
-function packChart(sources, files) {
+function packChart(sources: string, files: string): void {
   if (!existsSync(join(sources, CHART))) return;
   if (spawnSync('helm', ['version']).error) say('helm is not on PATH, so the chart is left out');
   else run(sources, ['helm', 'package', CHART, '--destination', files]);
 }
 
 /** Returns the lines that `sha256sum` would write. */
-function checksumsOf(files) {
+function checksumsOf(files: string): string {
   const names = readdirSync(files).toSorted();
   return names.map((name) => `${sumOf(join(files, name))}  ${name}\n`).join('');
 }
 
-function release(sources, files) {
+function release(sources: string, files: string): void {
   const commit = exportCommit(sources);
   // The files of an earlier commit must not pass for those of a release that has failed.
   rmSync(DESTINATION, { recursive: true, force: true });
@@ -72,7 +78,7 @@ function release(sources, files) {
 
   say(`building ${version} from the commit ${commit}`);
   run(sources, ['make', 'build'], { npm_config_prefer_offline: 'true' });
-  run(sources, [process.execPath, 'scripts/pack/main.mjs', files], { ENGINES });
+  run(sources, [process.execPath, 'scripts/pack/main.ts', files], { ENGINES });
   packChart(sources, files);
   const checksums = checksumsOf(files);
   writeFileSync(join(files, 'SHA256SUMS'), checksums);

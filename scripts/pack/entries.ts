@@ -3,14 +3,33 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
 import { join, resolve } from 'node:path';
 
-import { build } from 'esbuild';
+import { build, type Plugin, type PluginBuild } from 'esbuild';
 
-import { checkBundled, IN_LIBRARIES } from './bundled.mjs';
+import { checkBundled, IN_LIBRARIES } from './bundled.ts';
 
 const FORMATS = [
   { format: 'esm', code: '.js', types: '.d.ts' },
   { format: 'cjs', code: '.cjs', types: '.d.cts' },
-];
+] as const;
+
+export interface Entry {
+  /** The compiled module. */
+  readonly source: string;
+  readonly declarations: string;
+  /** The directory of the package. */
+  readonly root: string;
+  /** Path of the entry in its package, without an extension. */
+  readonly path: string;
+  /** The compiled client, and the name by which a module with an extension imports it. */
+  readonly library?: { readonly entry: string; nameFor(extension: string): string };
+  /** Code for its end. */
+  readonly footer?: string;
+  /** The other packages that it may import. */
+  readonly peers?: readonly string[];
+}
+
+/** What `exports` says about one entry. */
+export type Conditions = Record<'import' | 'require', { types: string; default: string }>;
 
 /** CommonJS has no `import.meta`. */
 export const OWN_URL = {
@@ -30,10 +49,10 @@ const CHANGES = [
     /^([^]*)const globals = globalThis;/,
     "import { TextDecoder, TextEncoder } from 'node:util';\n$1const globals = { TextDecoder, TextEncoder };",
   ],
-];
+] as const;
 
-function pluginFor(library) {
-  const setup = (bundler) => {
+function pluginFor(library?: { entry: string; from: string }): Plugin {
+  const setup = (bundler: PluginBuild): void => {
     bundler.onResolve({ filter: /^[^./]/ }, ({ path }) =>
       path.startsWith('@bufbuild/') ? null : { path, external: true, sideEffects: false },
     );
@@ -49,15 +68,10 @@ function pluginFor(library) {
   return { name: 'kvs', setup };
 }
 
-/**
- * Bundles the compiled module `source` into `root/path` with four extensions, and returns its
- * conditions for `exports`. `library`: the compiled client, and a function that returns the name by
- * which a module with the given extension imports it. `footer`: code for its end.
- * `peers`: the other packages that it may import.
- */
-export async function writeEntry(entry) {
+/** Bundles a compiled module into its package, with four extensions. */
+export async function writeEntry(entry: Entry): Promise<Conditions> {
   const { source, declarations, root, path, library, footer = '', peers = [] } = entry;
-  const conditions = {};
+  const conditions = {} as Conditions;
   for (const { format, code, types } of FORMATS) {
     const client = library && { entry: library.entry, from: library.nameFor(code) };
     const isLocating = format === 'cjs' && source.includes('/embedded/');
@@ -82,7 +96,7 @@ export async function writeEntry(entry) {
       ...(isLocating && OWN_URL),
     });
     checkBundled(metafile, IN_LIBRARIES);
-    for (const { path: name } of Object.values(metafile.outputs)[0].imports) {
+    for (const { path: name } of Object.values(metafile.outputs)[0]!.imports) {
       if (!isBuiltin(name) && name !== client?.from && !peers.includes(name)) {
         throw new Error(`${source} imports ${name}, which its package does not depend on`);
       }

@@ -9,28 +9,31 @@ import fs from 'node:fs';
 import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
 
-import { build } from 'esbuild';
+import { build, type PluginBuild } from 'esbuild';
 
-import { checkBundled, IN_LEVELDB } from '../pack/bundled.mjs';
+import { checkBundled, IN_LEVELDB } from '../pack/bundled.ts';
 
 const ROOT = resolve(import.meta.dirname, '../..');
 const TARGET = join(ROOT, 'dist/leveldb');
 const PACKAGE = 'node_modules/classic-level';
 
-const read = (path) => fs.readFileSync(join(ROOT, path), 'utf8');
+/** Path → text. */
+type Files = Record<string, string>;
+
+const read = (path: string): string => fs.readFileSync(join(ROOT, path), 'utf8');
 
 /** Returns pairs of a path below `folder` and its text. They are sorted, for the key. */
-function filesIn(folder, pattern, prefix = '') {
-  const names = fs.readdirSync(join(ROOT, folder), { recursive: true });
+function filesIn(folder: string, pattern: RegExp, prefix = ''): [string, string][] {
+  const names = fs.readdirSync(join(ROOT, folder), { recursive: true, encoding: 'utf8' });
   const chosen = names.filter((name) => pattern.test(name)).toSorted();
   return chosen.map((name) => [prefix + name, read(`${folder}/${name}`)]);
 }
 
 /** Needs no `patch` program. The old text of each hunk must occur exactly once in its file. */
-function applyPatch(files) {
+function applyPatch(files: Files): void {
   const [, ...changes] = read('scripts/leveldb/classic-level.patch').split(/^--- .*\n\+\+\+ b\//m);
   for (const change of changes) {
-    const [head, ...hunks] = change.split(/^@@.*\n/m);
+    const [head = '', ...hunks] = change.split(/^@@.*\n/m);
     const name = head.trim();
     for (const hunk of hunks) {
       const parts = files[name]?.split(hunk.replace(/^\+.*\n|^[- ]/gm, ''));
@@ -41,8 +44,8 @@ function applyPatch(files) {
 }
 
 /** Sources are joined into units, so that headers are compiled less often. The slowest is first. */
-function sourcesOf(files) {
-  const listed = read(`${PACKAGE}/deps/leveldb/leveldb.gyp`).match(/(?<=ldbversion\)\/)\S+\.cc/g);
+function sourcesOf(files: Files): string {
+  const listed = read(`${PACKAGE}/deps/leveldb/leveldb.gyp`).match(/(?<=ldbversion\)\/)\S+\.cc/g)!;
   const units = {
     'db.cc': listed.filter((name) => name.startsWith('db/')),
     'addon.cc': ['binding.cc'],
@@ -52,7 +55,7 @@ function sourcesOf(files) {
     'crc.cc': ['port/port_posix_sse.cc'],
   };
   const included = Object.values(units).flat();
-  const isNeeded = (path) =>
+  const isNeeded = (path: string): boolean =>
     path.endsWith('.h') || included.some((name) => `/${path}`.endsWith(`/${name}`));
   const all = [
     ...Object.entries(files).filter(([path]) => isNeeded(path)),
@@ -67,10 +70,10 @@ function sourcesOf(files) {
 }
 
 /** The package's `binding.js` would load its own binary, so an empty object takes its place. */
-async function scriptOf(files, key) {
-  const setup = (bundler) =>
+async function scriptOf(files: Files, key: string): Promise<string> {
+  const setup = (bundler: PluginBuild): void =>
     bundler.onLoad({ filter: /\/classic-level\/[\w-]+\.js$/ }, ({ path }) => ({
-      contents: basename(path) === 'binding.js' ? 'module.exports = {};' : files[basename(path)],
+      contents: basename(path) === 'binding.js' ? 'module.exports = {};' : files[basename(path)]!,
     }));
   const contents = `exports.ClassicLevel = require('classic-level').ClassicLevel;
     exports.binding = require('classic-level/binding.js');
@@ -88,11 +91,11 @@ async function scriptOf(files, key) {
     write: false,
   });
   checkBundled(metafile, IN_LEVELDB);
-  return outputFiles[0].text;
+  return outputFiles[0]!.text;
 }
 
 /** Replaces the file in one step, because a running server may have it mapped. */
-function install(name, content) {
+function install(name: string, content: string | Buffer): string {
   const path = join(TARGET, name);
   if (fs.existsSync(path) && fs.readFileSync(path).equals(Buffer.from(content))) return name;
   fs.writeFileSync(`${path}.${process.pid}`, content);
@@ -116,7 +119,7 @@ try {
   const binary = await loadEngine((line) => process.stdout.write(`${line}\n`));
   made.push(install(basename(binary), fs.readFileSync(binary)));
 } catch (error) {
-  process.stderr.write(`${error.message}\n`);
+  process.stderr.write(`${(error as Error).message}\n`);
   process.exitCode = 1;
 }
 for (const name of fs.readdirSync(TARGET)) if (!made.includes(name)) fs.rmSync(join(TARGET, name));

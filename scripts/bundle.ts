@@ -5,10 +5,10 @@ import { readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-import { build } from 'esbuild';
+import { build, type BuildOptions, type Plugin } from 'esbuild';
 
-import { checkBundled, IN_CONSOLE, IN_PROGRAMS, termsOf } from './pack/bundled.mjs';
-import { OWN_URL } from './pack/entries.mjs';
+import { checkBundled, IN_CONSOLE, IN_PROGRAMS, termsOf } from './pack/bundled.ts';
+import { OWN_URL } from './pack/entries.ts';
 
 const root = fileURLToPath(new URL('../', import.meta.url));
 const dist = fileURLToPath(new URL('../dist/', import.meta.url));
@@ -20,7 +20,7 @@ const outdir = `${dist}programs`;
  */
 const GRPC = `export { Status as status } from '@grpc/grpc-js/build/src/constants.js';
 export { Metadata } from '@grpc/grpc-js/build/src/metadata.js';`;
-const packages = {
+const packages: Plugin = {
   name: 'packages',
   setup(bundler) {
     bundler.onResolve({ filter: /^@grpc\/grpc-js$/ }, ({ path, importer }) =>
@@ -43,7 +43,8 @@ const packages = {
   },
 };
 
-const escaped = (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
+const escaped = (character: string): string =>
+  `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
 const PROGRAM = {
   entryNames: '[name]',
   outdir,
@@ -53,7 +54,7 @@ const PROGRAM = {
   plugins: [packages],
   logLevel: 'warning',
   metafile: true,
-};
+} satisfies BuildOptions;
 const { metafile } = await build({
   ...PROGRAM,
   entryPoints: [
