@@ -46,7 +46,7 @@ export class LeaseTime {
     readonly lease: LeaseId,
     readonly ttlMs: number,
     /** When the last confirmed renewal was sent. */
-    private renewed: Moment,
+    public renewed: Moment,
   ) {
     this.sentMs = renewed.monotonicMs;
   }
@@ -238,9 +238,15 @@ export class Lease implements PublicLease {
     this.#granted = granted;
   }
 
-  /** Returns the newest transaction when the lease was granted; 0: unknown. */
+  /** Returns the newest transaction when the lease was granted or reused; 0: unknown. */
   static grantedAt(lease: Lease): Revision {
     return lease.#granted;
+  }
+
+  /** Returns when the last confirmed renewal was sent, unless the next one is due. */
+  static recentRenewal(lease: Lease): Moment | null {
+    const time = lease.#time;
+    return time.ttlMs - time.leftMs(momentNow()) < time.ttlMs / RENEWALS ? time.renewed : null;
   }
 
   /** Sets the one function that is called when the lease may have expired; null removes it. */

@@ -4,10 +4,13 @@ import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { Key } from '../../core/common/ids.js';
 import {
+  type Comparison,
+  Field,
   type KeyRange,
   type KeyVersion,
   newestUpTo,
   only,
+  Relation,
   type Revision,
 } from '../../core/common/ordered.js';
 import { KvsError } from '../../runtime/kvs-error.js';
@@ -30,6 +33,7 @@ import type { Fence } from '../store/store.js';
 import type { TokenScope } from '../token-scope.js';
 import { isOutage, Lease } from './lease.js';
 import type { OrderedStore } from './ordered-store.js';
+import { SpareLeases } from './spare-leases.js';
 import { changeOf } from '../../core/records/range-lists.js';
 
 const TTL_MS = 10_000;
@@ -80,6 +84,18 @@ function nextArrival(): string {
   return placeOf(own.last);
 }
 
+/** Returns the condition that no key is in a lock's queue. */
+function isEmpty(queue: Key): Comparison {
+  const range = { start: queue, end: justAfter(queue) };
+  return {
+    range,
+    field: Field.Created,
+    relation: Relation.Equal,
+    number: 0,
+    value: new Uint8Array(),
+  };
+}
+
 /** Returns the name of the lock whose queue contains the key. */
 export function lockNameIn(key: Buffer): Buffer {
   const [name = ''] = key.toString('latin1').slice(LOCKS.length).split('/');
@@ -99,6 +115,7 @@ export class Lock implements PublicLock, Fence {
   #work: unknown = null;
   /** True if another client has overwritten the key, so revoking the lease does not delete it. */
   #isDetached = false;
+  #isRevoked = false;
   #isReleased = false;
 
   private constructor(
@@ -132,10 +149,18 @@ export class Lock implements PublicLock, Fence {
     checkCount(arguments.length, 1);
     check('options', options, CALL_OPTIONS);
     if (this.#isReleased) return;
+    const deleteKey = (): Promise<Revision> =>
+      this.#store.write(this.key, null, { ...options, under: this }, ({ version }) => version);
     try {
-      await this.#lease.revoke(options);
-      if (this.#isDetached) {
-        await this.#store.write(this.key, null, { ...options, under: this }, () => undefined);
+      if (this.held) {
+        this.#lease.abandon();
+        const revision = await deleteKey();
+        // The revoke of a concurrent release would end the next lock.
+        if (!this.#isRevoked) SpareLeases.of(this.#store).keep(this.#lease, revision);
+      } else {
+        this.#isRevoked = true;
+        await this.#lease.revoke(options);
+        if (this.#isDetached) await deleteKey();
       }
     } catch (error) {
       // Neither error is a failure: the lock is already lost, or the closing client has released it
@@ -186,14 +211,21 @@ export class Lock implements PublicLock, Fence {
         // its lease expires.
         if (leave !== null) await untilAnswered(leave, wait.nextAttempt());
         try {
-          const granted = store.lease(ttlMs, { timeoutMs });
+          const spare = tries === 1 ? SpareLeases.of(store).take(ttlMs) : null;
+          const granted = Promise.resolve(spare ?? store.lease(ttlMs, { timeoutMs }));
           leave = async () => (await granted.catch(() => null))?.revoke();
           const lease = await untilAborted(granted, wait.attempt);
           const key = `${queue}${placeOf(Lease.grantedAt(lease))}/${nextArrival()}-${lease.id}`;
-          const queued = store.write(key, value, { lease, timeoutMs }, ({ version }) => version);
-          const lock = new Lock(store, lease, key, await untilAborted(queued, wait.attempt));
+          // Both branches write the key. The condition spares a free lock the read of its queue.
+          const put = [{ type: 'put', key, value, lease: lease.id } as const];
+          const parts = { conditions: [isEmpty(queue)], success: put, failure: put };
+          const queued = store.exempt().transact(parts, { timeoutMs });
+          const { revision, succeeded } = (await untilAborted(queued, wait.attempt)).ordered;
+          const lock = new Lock(store, lease, key, revision);
           leave = () => lock.release();
-          const seen = await lock.#waitForTurn(queue, holders, Math.min(quietMs, waitMs), wait);
+          const seen = succeeded
+            ? revision
+            : await lock.#waitForTurn(queue, holders, Math.min(quietMs, waitMs), wait);
           wait.assertWanted();
           // If the lease has expired meanwhile, another client may hold the lock.
           if (!lock.held) continue;

@@ -435,7 +435,8 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     return previous;
   }
 
-  private leaseOf(lease: LeaseId, ttlMs: number, sent: Moment, granted?: Revision): Lease {
+  /** Renews a lease in the background. `sent`: when its last confirmed renewal was sent. */
+  leaseOf(lease: LeaseId, ttlMs: number, sent: Moment, granted?: Revision): Lease {
     const time = new LeaseTime(lease, ttlMs, sent);
     processRenewals().add(this.renewer, time);
     const end = async (options: CallOptions): Promise<void> => {
