@@ -18,10 +18,11 @@ function cacheOf(name) {
   return join(home, XDG_CACHE_HOME ? '' : '.cache', 'kvs-code', name);
 }
 
-/** Returns one of 32 bits for the command, because each one calls other functions. */
-function useOf(argv) {
+/** Returns one of 32 bits for a command or a daemon's options, which call other functions each. */
+function useOf(argv, outcome) {
   const command = argv.find((word, at) => word[0] !== '-' && argv[at - 1]?.[0] !== '-');
-  return 1 << (crc32(command ?? '') % 32);
+  const options = argv.join(' ').match(/(?<!\S)-[\w-]+/g);
+  return 1 << (crc32(`${command ?? options} ${outcome}`) % 32);
 }
 
 /** V8 does not check its data, and would crash on a damaged byte. */
@@ -32,10 +33,10 @@ function read(cache, sum) {
 }
 
 function write(cache, sum, uses, script) {
+  fs.mkdirSync(dirname(cache), { recursive: true, mode: 0o700 });
   const bytes = Buffer.concat([Buffer.alloc(HEAD_BYTES), script.createCachedData()]);
   bytes.writeInt32LE(uses, 4);
   bytes.writeUInt32LE(crc32(bytes.subarray(4), sum));
-  fs.mkdirSync(dirname(cache), { recursive: true, mode: 0o700 });
   // A mixture of two writes, or a part of one, fails the check.
   fs.writeFileSync(cache, bytes, { mode: 0o600 });
 }
@@ -52,16 +53,20 @@ function orNull(step) {
 /** Returns the exports of the CommonJS script at `filename`, which is ASCII. */
 module.exports = function load(filename, name, argv) {
   const source = fs.readFileSync(filename);
-  const [cache, sum, use] = [orNull(() => cacheOf(name)), crc32(source), useOf(argv)];
+  const [cache, sum] = [orNull(() => cacheOf(name)), crc32(source)];
   const { uses = 0, cachedData } = (cache && orNull(() => read(cache, sum))) ?? {};
   const ascii = source.toString('latin1');
   const text = `(function (module, require, __filename, __dirname) {${ascii}\n})`;
   const script = new Script(text, { filename, cachedData });
   // Another version of Node.js, or other flags, reject the data.
   const known = script.cachedDataRejected === false ? uses : 0;
-  if (cache !== null && (known & use) === 0) {
-    process.once('exit', () => orNull(() => write(cache, sum, known | use, script)));
-  }
+  const save = (outcome) => {
+    process.off('exit', save);
+    const use = useOf(argv, outcome);
+    if (cache !== null && (known & use) === 0) orNull(() => write(cache, sum, known | use, script));
+  };
+  // A daemon may be killed, and changes the flags of V8 once it has started.
+  process.once('exit', save).once('kvs-started', save);
   const loaded = {};
   script.runInThisContext()(loaded, createRequire(filename), filename, dirname(filename));
   return loaded.exports;

@@ -3,7 +3,7 @@ const { existsSync } = require('node:fs');
 const { join } = require('node:path');
 
 /**
- * Runs the compiled program `kvs-NAME`.
+ * Runs the compiled program `kvs-NAME`, or one that the package starts itself (scripts/bundle.ts).
  *
  * Its module exports `main(argv: string[]): Promise<number | void>`: `argv` holds the arguments
  * after the program's name, a number becomes the exit code.
@@ -19,13 +19,16 @@ module.exports = async function launch(name) {
   }
   // Profiles name the modules, and preloaded tests change them: both need them as they were built.
   const looksInside = process.execArgv.some((option) => /^--(cpu-prof|import)/.test(option));
-  // The package has only the bundled programs.
-  const path = [...(looksInside ? ['cli/*.js'] : []), 'programs/*.cjs', 'programs/*.js']
-    .map((pattern) => join(__dirname, '../dist', pattern.replace('*', `${name}-main`)))
+  const script = name === 'client' || name === 'backup' ? 'client' : 'daemons';
+  // The package has only the scripts.
+  const path = [...(looksInside ? [`cli/${name}-main.js`] : []), `programs/${script}.cjs`]
+    .map((file) => join(__dirname, '../dist', file))
     .find(existsSync);
   if (path === undefined) return fail('not built yet; run: make build');
   const argv = process.argv.slice(2);
-  const load = path.endsWith('.cjs') ? require('./code-cache.js') : require;
-  const code = await load(path, name, argv).main(argv);
+  const { main } = path.endsWith('.cjs')
+    ? await require('./code-cache.js')(path, name, argv)[name]()
+    : require(path);
+  const code = await main(argv);
   if (typeof code === 'number') process.exitCode = code;
 };

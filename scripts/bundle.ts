@@ -1,11 +1,11 @@
-// Joins the compiled modules of each program into a few files in dist/programs, because Node.js needs
-// more time to load 250 modules than the programs need for the rest of their start. kvs-client is
-// one script, for bin/code-cache.js. Also builds the page of the console there, from its sources.
-import { readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
+// Joins the compiled modules of the programs into two scripts in dist/programs, for bin/code-cache.js.
+// Node.js needs more time to load 250 modules than the programs need for the rest of their start.
+// Also builds the page of the console there, from its sources.
+import { mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-import { build, type BuildOptions, type Plugin } from 'esbuild';
+import { build, type Plugin } from 'esbuild';
 
 import { checkBundled, IN_CONSOLE, IN_PROGRAMS, termsOf } from './pack/bundled.ts';
 import { OWN_URL } from './pack/entries.ts';
@@ -45,44 +45,66 @@ const packages: Plugin = {
 
 const escaped = (character: string): string =>
   `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
-const PROGRAM = {
-  entryNames: '[name]',
-  outdir,
-  bundle: true,
-  platform: 'node',
-  target: 'node26',
-  plugins: [packages],
-  logLevel: 'warning',
-  metafile: true,
-} satisfies BuildOptions;
-const { metafile } = await build({
-  ...PROGRAM,
-  entryPoints: [
-    ...['server', 'viewleader', 'backup'].map((name) => `${dist}cli/${name}-main.js`),
-    ...['store', 'engine'].map((name) => `${dist}embedded/${name}-main.js`),
-  ],
-  splitting: true,
-  format: 'esm',
-  // For the packages in CommonJS.
-  banner: {
-    js: "const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);",
-  },
-});
-// One script, whose modules run when they are first imported.
-const client = await build({
-  ...PROGRAM,
-  entryPoints: [`${dist}cli/client-main.js`],
-  outExtension: { '.js': '.cjs' },
-  format: 'cjs',
-  supported: { 'dynamic-import': false },
-  ...OWN_URL,
-  write: false,
-});
-for (const { path, text } of client.outputFiles) {
-  // esbuild escapes no comments, and one such character would double the size of the text in memory.
-  await writeFile(`${path}.new`, text.replaceAll(/\P{ASCII}/gu, escaped));
+
+/** Replaces the file in one step, because a program may be starting. */
+async function install(name: string, text: string): Promise<string> {
+  const path = join(outdir, name);
+  await writeFile(`${path}.new`, text);
   await rename(`${path}.new`, path);
+  return name;
 }
+
+/** Writes one script, which exports a function for each program. Modules run at their first use. */
+async function writeScript(name: string, programs: Record<string, string>): Promise<string> {
+  const contents = Object.entries(programs)
+    .map(
+      ([program, folder]) =>
+        `export const ${program} = () => import('./${folder}/${program}-main.js');`,
+    )
+    .join('\n');
+  const { outputFiles, metafile } = await build({
+    stdin: { contents, resolveDir: dist },
+    absWorkingDir: root,
+    bundle: true,
+    platform: 'node',
+    target: 'node26',
+    format: 'cjs',
+    supported: { 'dynamic-import': false },
+    ...OWN_URL,
+    plugins: [packages],
+    logLevel: 'warning',
+    metafile: true,
+    write: false,
+  });
+  checkBundled(metafile, IN_PROGRAMS);
+  // esbuild escapes no comments, and one such character would double the size of the text in memory.
+  return install(`${name}.cjs`, outputFiles[0]!.text.replaceAll(/\P{ASCII}/gu, escaped));
+}
+
+/** Writes the file by which the package starts a program itself. */
+function writeLauncher(program: string, script: string): Promise<string> {
+  const lines = [
+    "import launch from '../../bin/launch.js';",
+    '// For the tools that copy the files of a production build.',
+    `if (globalThis.kvsNeverSet) await import('./${script}.cjs');`,
+    `await launch('${program}');`,
+  ];
+  return install(`${program}-main.js`, `${lines.join('\n')}\n`);
+}
+
+await mkdir(outdir, { recursive: true });
+const written = await Promise.all([
+  writeScript('client', { client: 'cli', backup: 'cli' }),
+  writeScript('daemons', {
+    server: 'cli',
+    viewleader: 'cli',
+    store: 'embedded',
+    engine: 'embedded',
+  }),
+  writeLauncher('backup', 'client'),
+  writeLauncher('store', 'daemons'),
+  writeLauncher('engine', 'daemons'),
+]);
 const page = await build({
   entryPoints: ['main.tsx', 'style.css', 'index.html', 'icon.svg'].map((name) => ({
     in: `${root}src/console/page/${name}`,
@@ -98,13 +120,6 @@ const page = await build({
   logLevel: 'warning',
   metafile: true,
 });
-for (const one of [metafile, client.metafile]) checkBundled(one, IN_PROGRAMS);
 checkBundled(page.metafile, IN_CONSOLE);
-// Removed last, because a program that runs may still load files that have not changed.
-const outputs = Object.keys({
-  ...metafile.outputs,
-  ...client.metafile.outputs,
-  ...page.metafile.outputs,
-});
-const made = new Set(outputs.map((path) => basename(path)));
-for (const name of await readdir(outdir)) if (!made.has(name)) await rm(join(outdir, name));
+const made = [...written, ...Object.keys(page.metafile.outputs).map((path) => basename(path))];
+for (const name of await readdir(outdir)) if (!made.includes(name)) await rm(join(outdir, name));

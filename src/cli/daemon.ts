@@ -80,6 +80,7 @@ export interface DaemonParts<Settings> {
   /** Reads the options. Throws if they are wrong or contradict each other. */
   settings(options: OptionValues): Settings;
   start(settings: Settings, log: Logger): Promise<Running>;
+  onStarted?(): void;
 }
 
 /** Groups in the help for the options of `daemonProgram`. */
@@ -226,7 +227,13 @@ export async function runDaemon<Settings>(
     }
     // `--dev` changes the default level while its settings are read.
     log.level = program.opts<CommonOptions>().logLevel;
-    const code = await live(program, options, log, () => daemon.start(settings, log));
+    const code = await live(program, options, log, async () => {
+      const running = await daemon.start(settings, log);
+      // For bin/code-cache.js.
+      process.emit('kvs-started');
+      daemon.onStarted?.();
+      return running;
+    });
     setTimeout(() => process.exit(code), LINGER_MS).unref();
     return code;
   } catch (error) {

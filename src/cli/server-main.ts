@@ -246,14 +246,12 @@ export function main(argv: string[]): Promise<number> {
       const isChosen = !('listen' in settings || 'advertise' in settings);
       const host = externalHost(hostname());
       const howToOpen = isChosen ? commandToOpen(program, argv, '--advertise', host) : undefined;
-      const server =
-        'dev' in settings
-          ? await startDev(settings, log)
-          : await startMember({ ...settings, log, howToOpen, launch: launchOf(settings.leader) });
-      // Set last, because Node.js compiles its own modules again once a flag has changed.
-      setFlagsFromString(HEAP_GROWTH);
-      return server;
+      return 'dev' in settings
+        ? await startDev(settings, log)
+        : await startMember({ ...settings, log, howToOpen, launch: launchOf(settings.leader) });
     },
+    // Set last, because V8 rejects cached code once a flag has changed.
+    onStarted: () => setFlagsFromString(HEAP_GROWTH),
   });
 }
 

@@ -52,67 +52,71 @@ function abandon(): never {
   process.exit();
 }
 
-// Process managers signal a whole tree or control group, and an application may write until it
-// exits.
-for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGTERM', 'SIGUSR1', 'SIGUSR2']) {
-  process.on(signal, () => undefined);
+export function main(): Promise<void> {
+  // Process managers signal a whole tree or control group, and an application may write until it
+  // exits.
+  for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGTERM', 'SIGUSR1', 'SIGUSR2']) {
+    process.on(signal, () => undefined);
+  }
+  process.title = `kvs-store ${dataDir}`;
+  process.umask(0o077);
+  process.stderr.on('error', () => undefined);
+  process.on('uncaughtException', fail);
+  setAssertionHandler((invariant) => fail(assertionError(invariant)));
+  ownership.onUnused = () => process.exit();
+  ownership.add(process.stdin, process.stdout);
+  return serve().catch(fail);
 }
-process.title = `kvs-store ${dataDir}`;
-process.umask(0o077);
-process.stderr.on('error', () => undefined);
-process.on('uncaughtException', fail);
-setAssertionHandler((invariant) => fail(assertionError(invariant)));
-ownership.onUnused = () => process.exit();
-ownership.add(process.stdin, process.stdout);
 
-if (descriptorLimit() < LEAST_DESCRIPTORS) {
-  const what =
-    `the limit of open files is ${descriptorLimit()}, but the store needs ` +
-    `${LEAST_DESCRIPTORS}`;
-  throw KvsError.ofProcess('FAILED', what, "raise it with `ulimit -n`, or systemd's LimitNOFILE");
-}
-await loadEngine((line) => {
-  ownership.report({ type: 'compiling', ms: COMPILE_MS });
-  if (logLevel !== 'silent') process.stderr.write(`kvs: ${line}\n`);
-});
-ownership.report({ type: 'busy', step: FIRST_STEP });
-// With relative paths, the store continues if its directory is renamed.
-process.chdir(await makeDirectory(dataDir));
-const sizes = await sizesFor('.');
-const fence = await ownership.take('.', sizes.minFreeBytes, dataDir);
-await ownership.listen('.');
-const { startStandalone } = await import('./standalone.js');
-const addresses = { leader: ownership.addressOf(LEADER), server: ownership.addressOf(SERVER) };
-const place = { dataDir: '.', addresses, http: '', zone: '', machine: '' };
-const log =
-  logLevel === 'silent'
-    ? SILENT
-    : (await import('../runtime/make-logger.js')).makeLogger(logLevel, 'text', 'kvs');
-const options = {
-  ...SERVER_OPTIONS,
-  ...sizes,
-  ...place,
-  memoryBytes,
-  upgrades,
-  leasesUseWallClock: true,
-  log,
-};
-const store = await startStandalone(options, fence);
-void store.failed.then(fail);
+async function serve(): Promise<void> {
+  if (descriptorLimit() < LEAST_DESCRIPTORS) {
+    const what =
+      `the limit of open files is ${descriptorLimit()}, but the store needs ` +
+      `${LEAST_DESCRIPTORS}`;
+    throw KvsError.ofProcess('FAILED', what, "raise it with `ulimit -n`, or systemd's LimitNOFILE");
+  }
+  await loadEngine((line) => {
+    ownership.report({ type: 'compiling', ms: COMPILE_MS });
+    if (logLevel !== 'silent') process.stderr.write(`kvs: ${line}\n`);
+  });
+  ownership.report({ type: 'busy', step: FIRST_STEP });
+  // With relative paths, the store continues if its directory is renamed.
+  process.chdir(await makeDirectory(dataDir));
+  const sizes = await sizesFor('.');
+  const fence = await ownership.take('.', sizes.minFreeBytes, dataDir);
+  await ownership.listen('.');
+  const { startStandalone } = await import('./standalone.js');
+  const addresses = { leader: ownership.addressOf(LEADER), server: ownership.addressOf(SERVER) };
+  const place = { dataDir: '.', addresses, http: '', zone: '', machine: '' };
+  const log =
+    logLevel === 'silent'
+      ? SILENT
+      : (await import('../runtime/make-logger.js')).makeLogger(logLevel, 'text', 'kvs');
+  const options = {
+    ...SERVER_OPTIONS,
+    ...sizes,
+    ...place,
+    memoryBytes,
+    upgrades,
+    leasesUseWallClock: true,
+    log,
+  };
+  const store = await startStandalone(options, fence);
+  void store.failed.then(fail);
 
-// The next owner creates missing sockets again. An emptied directory may get another store.
-const check = setInterval(() => ownership.isIntact('.') || abandon(), CHECK_MS);
-ownership.onUnused = (hasClosed) => void stop(hasClosed);
-await ownership.serve(store.listen);
-
-async function stop(hasClosed: boolean): Promise<void> {
-  // The next command of a script may copy or remove the directory. The log has every write.
-  if (!hasClosed || !ownership.isIntact('.')) process.exit();
-  clearInterval(check);
-  // A user that attaches from now on waits for the exit, and then takes over.
-  ownership.onUnused = null;
-  ownership.report({ type: 'busy', step: 'is still closing the store' });
-  await store.stop();
-  await ownership.release();
-  process.exit();
+  // The next owner creates missing sockets again. An emptied directory may get another store.
+  const check = setInterval(() => ownership.isIntact('.') || abandon(), CHECK_MS);
+  const stop = async (hasClosed: boolean): Promise<void> => {
+    // The next command of a script may copy or remove the directory. The log has every write.
+    if (!hasClosed || !ownership.isIntact('.')) process.exit();
+    clearInterval(check);
+    // A user that attaches from now on waits for the exit, and then takes over.
+    ownership.onUnused = null;
+    ownership.report({ type: 'busy', step: 'is still closing the store' });
+    await store.stop();
+    await ownership.release();
+    process.exit();
+  };
+  ownership.onUnused = (hasClosed) => void stop(hasClosed);
+  await ownership.serve(store.listen);
 }

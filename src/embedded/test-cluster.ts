@@ -110,8 +110,8 @@ async function variablesWithEngine(): Promise<NodeJS.ProcessEnv> {
   const env = storeVariables();
   const options = { env, cwd: '/' };
   const { stdout } = await promisify(execFile)(process.execPath, [ENGINE_PROGRAM], options);
-  const { cacheHome, code, message } = JSON.parse(stdout);
-  if (code === undefined) return { ...env, XDG_CACHE_HOME: cacheHome };
+  const { variables, code, message } = JSON.parse(stdout);
+  if (code === undefined) return { ...env, ...variables };
   throw KvsError.ofProcess(code, message, 'remove the cause, then start the cluster again');
 }
 

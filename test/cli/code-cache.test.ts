@@ -1,5 +1,6 @@
-// kvs-client starts from cached code, and no state of that cache changes what it does.
-import { spawnSync } from 'node:child_process';
+// The programs start from cached code, and no state of that cache changes what they do.
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -36,6 +37,37 @@ test('the first run of each command adds to the cache', () => {
     ['old', false],
   ]);
 });
+
+test.each(['server', 'viewleader'])(
+  'a killed kvs-%s leaves a cache that it accepts',
+  async (name) => {
+    const { HOME } = user();
+    const program = join(LOADER, `../kvs-${name}.js`);
+    const args = [
+      program,
+      '--listen',
+      '127.0.0.1:0',
+      '--http',
+      '127.0.0.1:0',
+      '--data-dir',
+      'data',
+    ];
+    const stamps = [];
+    for (const end of ['SIGKILL', 'SIGTERM', 'SIGKILL'] as const) {
+      const all = name === 'server' ? [...args, '--dev'] : args;
+      const child = spawn(process.execPath, all, {
+        cwd: HOME,
+        env: { HOME },
+        stdio: ['ignore', 'pipe', 'ignore'],
+      });
+      await once(child.stdout, 'data');
+      child.kill(end);
+      await once(child, 'close');
+      stamps.push(fs.statSync(join(HOME, '.cache/kvs-code', name), { bigint: true }).mtimeNs);
+    }
+    expect(new Set(stamps).size).toBe(1);
+  },
+);
 
 test('another script of the same length does not run the cached code', () => {
   const { run, install } = user();

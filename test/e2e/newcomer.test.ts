@@ -170,7 +170,7 @@ test("etcd's JSON gateway stores a key", async () => {
 test('every package that the programs import loads, also those that they import late', async () => {
   const programs = join(cwd, 'node_modules/@kvsdb/server/dist/programs');
   const names = readdirSync(programs).flatMap((file) => {
-    const imports = read(programs, file).matchAll(/(?:\bimport\(|^import |^\S.* from )"(.+?)"/gm);
+    const imports = read(programs, file).matchAll(/\brequire\("(.+?)"\)/g);
     return Array.from(imports, ([, name = '']) => name).filter((name) => !name.startsWith('.'));
   });
   expect(names).toContain('prom-client');
