@@ -105,3 +105,13 @@ test('a clear is refused under a lost lock, and beside other steps', () => {
   expect(run(cluster, transaction([step, put('a', 'b')]))?.code).toBe(Code.Invalid);
   expect(text(get(cluster, 'k'))).toBe('v');
 });
+
+test('a request that waits for the comparison of a wrong clock does not keep its time', () => {
+  const cluster = ordered();
+  run(cluster, transaction([stepOf({ key: 'k', value: toBytes('v'), ttlMs: 60_000 })]));
+  cluster.wallErrorsMs.set(1, 24 * 3_600_000);
+  cluster.suspend(0);
+  const request = cluster.submit(1, asked(read(only('k'))));
+  cluster.pass(1000);
+  expect(keysOf(cluster.results.get(request))).toEqual(['k']);
+});

@@ -85,7 +85,8 @@ export class KeyExpiry {
     const waits =
       this.awaitsLogged(request, operation, ranges, wallMs) ||
       (!isWrite(operation) && this.awaitsCommitted(request, operation, ranges, wallMs));
-    if (waits) this.arrivals.set(operation, { request, wallMs });
+    // While the log may not act, the clock may be one that is about to be overruled.
+    if (waits && this.log.mayAct) this.arrivals.set(operation, { request, wallMs });
     return waits;
   }
 
