@@ -83,8 +83,10 @@ export class FakeQueue extends EventEmitter {
       this.remove(this.keys.filter(({ lease }) => lease === request.lease));
     }
     const [step] = request.type === 'transact' ? request.success : [];
+    const succeeded = step?.type !== 'put' || this.keys.length === 0;
     if (step?.type === 'put') this.put(step.key, step.lease);
-    return { succeeded: true, revision: this.history.length };
+    if (step?.type === 'delete') this.remove(this.keys.filter(({ key }) => key === step.range.start));
+    return { succeeded, revision: this.history.length };
   }
 
   private put(key: string, lease: LeaseId): void {
