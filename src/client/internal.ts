@@ -1,4 +1,4 @@
-import type { BucketId, Epoch } from '../core/common/ids.js';
+import type { BucketId, Epoch, Key } from '../core/common/ids.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { Result } from '../core/common/operation.js';
 import { OperationKind } from '../core/common/operation-kinds.js';
@@ -75,6 +75,13 @@ export interface DetailedEvent {
   readonly revision: number;
 }
 
+/** A record for `Internals.create`. The key has one character for each byte. */
+export interface NewKey {
+  readonly key: Key;
+  readonly value: Uint8Array;
+  readonly ttlMs: number | undefined;
+}
+
 type Replaced = 'get' | 'getr' | 'set' | 'setr' | 'delete' | 'scan' | 'watch' | 'transact';
 
 /** A handle whose keys are Buffers, and whose results have all that the servers report. */
@@ -138,6 +145,8 @@ export interface Internals {
   restore(part: RestorePart): Promise<boolean>;
   /** Sets a key, with options that the public interface lacks, such as `NO_TTL`. */
   write(key: Bytes, value: Uint8Array, options: KeyOptions): Promise<void>;
+  /** Writes all keys if none of them exists. Resolves to false if a server has refused that. */
+  create(writes: readonly NewKey[]): Promise<boolean>;
   /** Closes the client, whose calls then fail with the code and the text of `failure`. */
   fail(failure: KvsError): void;
   /** Runs `work` as a public call: see `Connection.call`. */
@@ -212,6 +221,17 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
     },
     write: async (key, value, options) =>
       (await store()).write(format.key(key), value, options, () => undefined),
+    async create(writes) {
+      const absent = writes.map(({ key, value, ttlMs }) => ({ key, value, ttlMs, ifAbsent: true }));
+      try {
+        await (await store()).exempt().setr(absent, NO_OPTIONS);
+        return true;
+      } catch (error) {
+        const { code, outcome } = error as KvsError;
+        if (outcome === 'not-done' && code !== 'UNAVAILABLE') return false;
+        throw error;
+      }
+    },
     restore: async (part) => {
       const request = { ...part, type: 'restore' } as const;
       // A part may wait until the keys of a large delete are swept.

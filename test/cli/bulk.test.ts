@@ -4,6 +4,7 @@ import { join } from 'node:path';
 
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
+import { Exit } from '../../src/cli/exit-code.js';
 import { Code } from '../../src/core/common/codes.js';
 import { KvsError } from '../../src/runtime/kvs-error.js';
 import { kvsClient, WRITTEN } from './support.js';
@@ -38,6 +39,36 @@ function fakeStore(code: Code) {
 }
 
 describe('import', () => {
+  const table = (rows: number) =>
+    file(
+      'many.csv',
+      `id,n\n${Array.from({ length: rows }, (_, at) => `${at === 700 ? 'bad' : at},x\n`).join('')}`,
+    );
+
+  test('writes new rows together, and those of a refused batch alone', async () => {
+    const { client, stored } = fakeStore(Code.NotAllowed);
+    const batches: number[] = [];
+    const create = (writes: { key: string }[]) => {
+      const isWritten = writes.every(({ key }) => key !== 'bad');
+      if (isWritten) batches.push(writes.length);
+      return Promise.resolve(isWritten);
+    };
+    const told = await kvsClient(['import', table(20_000), '-o', 'json'], {
+      client: { ...client, create },
+    });
+    expect(JSON.parse(told.stdout)).toMatchObject({ records: 19_999, failed: 1 });
+    expect(told.stderr).toContain('line 702: NOT_ALLOWED');
+    expect(batches.reduce((sum, one) => sum + one) + stored.size).toBe(19_999);
+    expect(batches.length + stored.size).toBeLessThan(5000);
+  });
+
+  test('stops, and does not repeat a batch whose outcome is unknown', async () => {
+    const { client, stored } = fakeStore(Code.NotAllowed);
+    const create = () => Promise.reject(KvsError.ofCode(Code.OutcomeUnknown, 'no answer'));
+    const told = await kvsClient(['import', table(100)], { client: { ...client, create } });
+    expect([told.code, stored.size]).toEqual([Exit.Unknown, 0]);
+  });
+
   test('writes every row, counts them, and names those that failed', async () => {
     const { client, stored } = fakeStore(Code.TooLarge);
     const path = file('a.csv', 'id,n\n1,x\n2\nbad,y\n3,z\n');

@@ -44,6 +44,7 @@ function clientOf(given: object): KvsClient {
     namespace: (): object => fake,
     space: () => Promise.resolve({ ...DEFAULT_NAMESPACE, number: 1 }),
     view: () => Promise.resolve(NO_VIEW),
+    create: () => Promise.resolve(false),
     ...given,
   };
   return Object.assign(fake, { detailed: fake, [FAKE_INTERNALS]: fake }) as unknown as KvsClient;

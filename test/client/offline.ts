@@ -50,7 +50,9 @@ export type AskOrdered = (
 
 /** Returns `config`, whose requests `ask` answers. */
 export function orderedWith(ask: AskOrdered, { kvs, stores } = offline()): OrderedNamespace {
-  (stores.known('config') as OrderedStore).ask = async (request) => {
+  const store = stores.known('config') as OrderedStore;
+  store.exempt = () => store;
+  store.ask = async (request) => {
     const { hasMore: more, ...ordered } = await ask(request);
     return { ...Result.of({ code: Code.Ok, more }), ordered };
   };

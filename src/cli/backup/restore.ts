@@ -17,8 +17,9 @@ import { deletedFromWire, versionFromWire } from '../../wire/convert-ordered.js'
 import { usersToWire } from '../../wire/convert-view.js';
 import type { BackupBlock, BackupHistory, BackupVersion } from '../../wire/gen/kvs/v1/backup.js';
 import { CommandError, Exit } from '../exit-code.js';
+import { NewKeys } from '../files/new-keys.js';
 import { WritePool } from '../files/write-pool.js';
-import { type Keys, keysIn } from '../keys.js';
+import { keysIn } from '../keys.js';
 import { plural } from '../output.js';
 import type { BackupCallbacks } from './backup.js';
 import { badBackup, blocksOf } from './blocks.js';
@@ -106,8 +107,8 @@ export class Restore {
   hasBegun = false;
   readonly targets: readonly RestoreTarget[];
   private readonly inside: Internals;
-  /** The namespaces that get records one by one, by their numbers in the backup. */
-  private readonly spaces = new Map<number, Keys>();
+  /** The namespaces that get records as new writes, by their numbers in the backup. */
+  private readonly spaces = new Map<number, NewKeys>();
   /** The ordered namespaces that get their history. */
   private readonly histories = new Map<number, Internals>();
   /** The clock of causal records, so that the writes of applications from now on win. */
@@ -244,7 +245,7 @@ export class Restore {
       this.histories.set(number, keys.inside);
       return epoch;
     }
-    this.spaces.set(number, keys);
+    this.spaces.set(number, await NewKeys.of(keys));
     if (history !== undefined) {
       if (this.options.existing === undefined) throw usedMeanwhile(name);
       // Otherwise it would repeat fencing tokens of a cluster that an earlier restore has filled.
@@ -326,7 +327,8 @@ export class Restore {
    * Writes a record in one step, so no write of an application comes in between. `ttlMs`: 0 if it
    * does not expire. Returns false if the cluster had it.
    */
-  private async write(space: Keys, record: SavedRecord, ttlMs: number): Promise<boolean> {
+  private async write(together: NewKeys, record: SavedRecord, ttlMs: number): Promise<boolean> {
+    const space = together.keys;
     const { keys, inside, isOrdered } = space;
     const { key, value } = record;
     const replaces = this.options.existing === 'replace';
@@ -334,6 +336,8 @@ export class Restore {
       ttlMs: ttlMs || (space.space.ttlMs > 0 ? NO_TTL : undefined),
       ...(!replaces && { ifMissing: this.startClock }),
     };
+    if (await together.create({ key: key.toString('latin1'), value, ttlMs: options.ttlMs }))
+      return true;
     const isThere = async (): Promise<boolean> => {
       const present = await keys.get(key).catch(nullIfDamaged);
       if (!replaces) return present !== null;

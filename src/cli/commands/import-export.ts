@@ -6,15 +6,17 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { Bytes, KvsClient } from '../../client/index.js';
 import type { DetailedEntry } from '../../client/internal.js';
 import { badFile, Exit, type Failure, failureOf } from '../exit-code.js';
-import { exportLines, type Row } from '../files/export-format.js';
+import { ExportText, type Row } from '../files/export-format.js';
 import type { FileOptions } from '../files/file-kind.js';
 import { count, plural, size } from '../output.js';
 import { type Keys, keysIn } from '../keys.js';
 import { Progress } from '../progress.js';
 import type { Session } from '../session.js';
+import { NewKeys } from '../files/new-keys.js';
 import { STAT_OPTIONS } from '../files/stat-options.js';
 import { WritePool } from '../files/write-pool.js';
 import { getOrAdd } from '../../core/common/get-or-add.js';
+import { NO_TTL } from '../../core/common/operation.js';
 
 const PROBLEMS_SHOWN = 10;
 /** Most keys that are remembered to find duplicate rows. Later rows are not compared. */
@@ -89,7 +91,7 @@ function parseEncoding(text: string): string {
 
 async function importFile(session: Session, file: string, options: ImportOptions): Promise<void> {
   const { stdin, stderr, interrupted } = session.surroundings;
-  const prefix = session.key(options.prefix);
+  const prefix = Buffer.from(session.key(options.prefix)).toString('latin1');
   const source = file === '-' ? stdin : await openFile(file);
   const { openRows, textOf } = await import('../files/import-file.js');
   try {
@@ -173,13 +175,14 @@ class Load {
   readonly writes = new WritePool();
   /** Line of each key, by namespace and key. */
   private readonly lines = new Map<string, number>();
-  private readonly spaces = new Map<string, Promise<Keys>>();
+  private readonly spaces = new Map<string, Promise<NewKeys>>();
 
   constructor(
     private readonly client: KvsClient,
     /** The namespace for all rows. If undefined, records of an export keep theirs. */
     private readonly namespace: string | undefined,
-    private readonly prefix: Bytes,
+    /** One character for each byte. */
+    private readonly prefix: string,
     private readonly progress: Progress,
   ) {}
 
@@ -198,10 +201,10 @@ class Load {
   }
 
   private async start(row: Exclude<Row, { problem: string }>): Promise<void> {
-    const { line, value, ttlMs } = row;
+    const { line, ttlMs } = row;
     const namespace = this.namespace ?? row.namespace ?? '';
-    const key = Buffer.concat([Buffer.from(this.prefix), Buffer.from(row.key)]);
-    const name = `${namespace} ${key.toString('latin1')}`;
+    const key = this.prefix + Buffer.from(row.key).toString('latin1');
+    const name = `${namespace} ${key}`;
     const earlier = this.lines.get(name);
     if (earlier !== undefined) {
       this.skipped += 1;
@@ -209,14 +212,22 @@ class Load {
       return;
     }
     if (this.lines.size < MOST_KEYS) this.lines.set(name, line);
-    const bytes = key.length + Buffer.byteLength(value);
+    const value = Buffer.from(row.value);
+    const bytes = key.length + value.length;
     await this.writes.add(name, bytes, async () => {
       try {
-        const { keys, space } = await this.space(namespace);
-        const { previous } = await keys.set(key, value, ttlMs ? { ttlMs } : {});
-        if (ttlMs === 0 && space.ttlMs > 0) await keys.expire(key, null);
+        const together = await this.space(namespace);
+        const { keys, space } = together.keys;
+        const isEndless = ttlMs === 0 && space.ttlMs > 0;
+        if (
+          !(await together.create({ key, value, ttlMs: isEndless ? NO_TTL : ttlMs || undefined }))
+        ) {
+          const alone = Buffer.from(key, 'latin1');
+          const { previous } = await keys.set(alone, row.value, ttlMs ? { ttlMs } : {});
+          if (isEndless) await keys.expire(alone, null);
+          if (previous > 0) this.replaced += 1;
+        }
         this.records += 1;
-        if (previous > 0) this.replaced += 1;
         this.bytes += bytes;
       } catch (error) {
         const failure = failureOf(error);
@@ -229,12 +240,14 @@ class Load {
     });
   }
 
-  private space(name: string): Promise<Keys> {
+  private space(name: string): Promise<NewKeys> {
     return getOrAdd(this.spaces, name, () =>
-      keysIn(this.client, name || undefined).catch((error: unknown) => {
-        this.stopped ??= failureOf(error);
-        throw error;
-      }),
+      keysIn(this.client, name || undefined)
+        .then(NewKeys.of)
+        .catch((error: unknown) => {
+          this.stopped ??= failureOf(error);
+          throw error;
+        }),
     );
   }
 
@@ -252,19 +265,23 @@ async function exportRecords(session: Session, prefix: Bytes): Promise<void> {
   const { output, surroundings, namespace } = session;
   const progress = new Progress(surroundings.stderr, 'export:');
   await session.withKeys(async (opened) => {
-    async function* records() {
-      let done = 0;
-      for await (const { key, value, version, ttlMs } of withTimesToLive(opened, prefix)) {
-        surroundings.interrupted.throwIfAborted();
-        const isStated = ttlMs > 0 || opened.space.ttlMs > 0;
-        yield { key, value, version, ttlMs: isStated ? ttlMs : undefined, namespace };
-        done += 1;
-        progress.update(() => plural(done, 'record'));
-      }
-    }
+    const records = opened.isOrdered
+      ? withTimesToLive(opened, prefix)
+      : opened.inside.export(prefix);
+    const text = new ExportText();
+    let done = 0;
     await output.inChunks(async (add) => {
       try {
-        for await (const line of exportLines(records())) await add(line);
+        for await (const { key, value, version, ttlMs } of records) {
+          surroundings.interrupted.throwIfAborted();
+          const isStated = ttlMs > 0 || opened.space.ttlMs > 0;
+          await add(
+            text.add({ key, value, ttlMs: isStated ? ttlMs : undefined, namespace }, version),
+          );
+          done += 1;
+          progress.update(() => plural(done, 'record'));
+        }
+        await add(text.end());
       } finally {
         progress.end();
       }

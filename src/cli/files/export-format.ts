@@ -26,25 +26,29 @@ type Fields = Readonly<Record<string, unknown>>;
 const NEEDED = ['key', 'value', 'version'];
 const KNOWN = new Set([...NEEDED, 'ttl_ms', 'namespace', 'revision', 'first', 'total']);
 
-/** Yields the lines of an export. If `records` throws, no line has `total`. */
-export async function* exportLines(
-  records: AsyncIterable<Exported & { readonly version: number }>,
-): AsyncGenerator<string> {
-  let held: Fields | undefined;
-  let total = 0;
-  for await (const { key, value, version, ttlMs, namespace } of records) {
-    if (held !== undefined) yield `${JSON.stringify(held)}\n`;
-    total += 1;
-    held = {
-      ...bytesField('key', key),
-      ...bytesField('value', value),
+/** Makes the text of an export. Without `end`, no line has `total`. */
+export class ExportText {
+  private total = 0;
+  /** The last line, without its closing brace. */
+  private held = '';
+
+  /** Returns the line of the record before this one, or ''. */
+  add({ key, value, ttlMs, namespace }: Exported, version: number): string {
+    const former = this.held && `${this.held}}\n`;
+    this.total += 1;
+    const fields = Object.assign(bytesField('key', key), bytesField('value', value), {
       version: String(version),
       ttl_ms: ttlMs,
       namespace,
-      ...(total === 1 && { first: true }),
-    };
+      first: this.total === 1 || undefined,
+    });
+    this.held = JSON.stringify(fields).slice(0, -1);
+    return former;
   }
-  yield `${JSON.stringify({ ...held, total })}\n`;
+
+  end(): string {
+    return `${this.held ? `${this.held},` : '{'}"total":${this.total}}\n`;
+  }
 }
 
 /** True for the only line of an export without records. */

@@ -222,7 +222,11 @@ export class Lock implements PublicLock, Fence {
           const queued = store.exempt().transact(parts, { timeoutMs });
           const { revision, succeeded } = (await untilAborted(queued, wait.attempt)).ordered;
           const lock = new Lock(store, lease, key, revision);
-          leave = () => lock.release();
+          leave = () => {
+            // A waiter that gives up revokes its lease.
+            lease.abandon();
+            return lock.release();
+          };
           const seen = succeeded
             ? revision
             : await lock.#waitForTurn(queue, holders, Math.min(quietMs, waitMs), wait);
