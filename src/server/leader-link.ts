@@ -113,7 +113,7 @@ export class LeaderLink {
   readonly relayed = new Set<Cancellable>();
   private closed = false;
   /** True once this process has registered. */
-  private registered = false;
+  registered = false;
   private waiting: NodeJS.Timeout | undefined;
   /** Number of the current attempt to register. `attemptMs` is its start time, monotonic ms. */
   private attempt = 0;

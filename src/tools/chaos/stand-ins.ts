@@ -70,6 +70,8 @@ export class StandIn {
         throw refusal;
       },
     );
+    // `join` has done that. A new process with the same incarnation would have an outdated disk.
+    link.registered = true;
     this.link = link;
     link.start();
     const disk = { ...EMPTY_DISK, fileSystem: this.id };
