@@ -507,7 +507,7 @@ describe('dependencies', () => {
     const manifest = JSON.parse(read('package.json')) as Record<string, Record<string, string>>;
     const ranges = ['dependencies', 'devDependencies', 'overrides'].flatMap((kind) =>
       Object.entries(manifest[kind] ?? {}).filter(
-        ([, version]) => !/^\d+\.\d+\.\d+$/.test(version),
+        ([, version]) => !/^(?:\d+\.\d+\.\d+|file:dist\/packages\/\w+)$/.test(version),
       ),
     );
     expect(ranges).toEqual([]);

@@ -1,5 +1,5 @@
 // What scripts/leveldb/classic-level.patch changes. Torn batches and the salvage are in
-// engine-files.long.test.ts.
+// engine-files.soak.test.ts.
 import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
 import { mkdirSync, readdirSync, readFileSync, rmdirSync, statSync, writeFileSync } from 'node:fs';
