@@ -85,7 +85,8 @@ export class FakeQueue extends EventEmitter {
     const [step] = request.type === 'transact' ? request.success : [];
     const succeeded = step?.type !== 'put' || this.keys.length === 0;
     if (step?.type === 'put') this.put(step.key, step.lease);
-    if (step?.type === 'delete') this.remove(this.keys.filter(({ key }) => key === step.range.start));
+    if (step?.type === 'delete')
+      this.remove(this.keys.filter(({ key }) => key === step.range.start));
     return { succeeded, revision: this.history.length };
   }
 

@@ -10,7 +10,8 @@ import { FakeQueue } from './fake-queue.js';
 function freeLock() {
   const queue = new FakeQueue(0);
   const types: string[] = [];
-  for (const type of ['grant', 'transact', 'read', 'revoke']) queue.on(type, () => types.push(type));
+  for (const type of ['grant', 'transact', 'read', 'revoke'])
+    queue.on(type, () => types.push(type));
   return { queue, space: queue.namespace(), sent: () => types.splice(0).join(' ') };
 }
 
