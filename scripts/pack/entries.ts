@@ -39,17 +39,29 @@ export const OWN_URL = {
   },
 };
 
-/** Text that is replaced in the files that match. */
-const CHANGES = [
-  // Unused clients of grpc-js are dropped, and their import with them.
-  [/wire\/gen\/.*\.js$/, /= (?=makeGenericClientConstructor\()/g, '= /* @__PURE__ */ '],
+/** How the text of the files that match is changed. */
+const CHANGES: readonly [RegExp, (text: string) => string][] = [
+  // Unused clients of grpc-js are dropped, and their import with them. So are the two methods
+  // that make a message from a part of it, which are a tenth of the client.
+  [
+    /wire\/gen\/.*\.js$/,
+    (text) =>
+      text
+        .replace(/^ {4}(?:create|fromPartial)\(\w+\) \{\n[^]*?^ {4}\},\n/gm, '')
+        .replace(/= (?=makeGenericClientConstructor\()/g, '= /* @__PURE__ */ '),
+  ],
   // jsdom has no global TextEncoder.
   [
     /@bufbuild\/protobuf\/.*text-encoding\.js$/,
-    /^([^]*)const globals = globalThis;/,
-    "import { TextDecoder, TextEncoder } from 'node:util';\n$1const globals = { TextDecoder, TextEncoder };",
+    (text) =>
+      text.replace(
+        /^([^]*)const globals = globalThis;/,
+        "import { TextDecoder, TextEncoder } from 'node:util';\n$1const globals = { TextDecoder, TextEncoder };",
+      ),
   ],
-] as const;
+];
+
+const DROPPED = /\b(?!Object\b)[A-Z]\w+\.(?:create|fromPartial)\b/;
 
 function pluginFor(library?: { entry: string; from: string }): Plugin {
   const setup = (bundler: PluginBuild): void => {
@@ -59,9 +71,9 @@ function pluginFor(library?: { entry: string; from: string }): Plugin {
     bundler.onResolve({ filter: /index\.js$/ }, ({ path, resolveDir }) =>
       resolve(resolveDir, path) === library?.entry ? { path: library.from, external: true } : null,
     );
-    for (const [filter, text, replacement] of CHANGES) {
+    for (const [filter, change] of CHANGES) {
       bundler.onLoad({ filter }, ({ path }) => ({
-        contents: readFileSync(path, 'utf8').replace(text, replacement),
+        contents: change(readFileSync(path, 'utf8')),
       }));
     }
   };
@@ -96,6 +108,9 @@ export async function writeEntry(entry: Entry): Promise<Conditions> {
       ...(isLocating && OWN_URL),
     });
     checkBundled(metafile, IN_LIBRARIES);
+    const [dropped] = DROPPED.exec(readFileSync(join(root, path + code), 'utf8')) ?? [];
+    if (dropped !== undefined)
+      throw new Error(`${source} calls ${dropped}, which the packages lack`);
     for (const { path: name } of Object.values(metafile.outputs)[0]!.imports) {
       if (!isBuiltin(name) && name !== client?.from && !peers.includes(name)) {
         throw new Error(`${source} imports ${name}, which its package does not depend on`);
