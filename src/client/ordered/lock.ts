@@ -149,8 +149,11 @@ export class Lock implements PublicLock, Fence {
     checkCount(arguments.length, 1);
     check('options', options, CALL_OPTIONS);
     if (this.#isReleased) return;
-    const deleteKey = (): Promise<Revision> =>
-      this.#store.write(this.key, null, { ...options, under: this }, ({ version }) => version);
+    const deleteKey = async (): Promise<Revision> => {
+      const success = [{ type: 'delete', range: only(this.key) } as const];
+      return (await this.#store.transact({ success }, { ...options, under: this })).ordered
+        .revision;
+    };
     try {
       if (this.held) {
         this.#lease.abandon();
