@@ -1,6 +1,7 @@
 // What a release checks before it builds. `root` is a copy of the sources, without node_modules.
 import { execFileSync } from 'node:child_process';
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { IN_CONSOLE, IN_LEVELDB, IN_PROGRAMS } from '../pack/bundled.ts';
@@ -58,9 +59,19 @@ export function agreedVersion(root: string): string {
  * for all platforms, and the bundled packages.
  */
 export function billOfMaterials(root: string): Bill {
+  // npm fails at the links to our own packages, which have no version until they are built.
+  using scratch = mkdtempDisposableSync(join(tmpdir(), 'kvs-bill-'));
+  // The document has the name of this directory.
+  const copy = mkdirSync(join(scratch.path, 'kvs'), { recursive: true })!;
+  for (const name of ['package.json', 'package-lock.json']) {
+    const parsed: unknown = JSON.parse(readFileSync(join(root, name), 'utf8'), (key, value) =>
+      /@kvsdb\/|^dist\//.test(key) ? undefined : value,
+    );
+    writeFileSync(join(copy, name), JSON.stringify(parsed));
+  }
   // `--omit dev` would also omit the packages that both the programs and the tools need.
   const options = ['--sbom-format', 'cyclonedx', '--package-lock-only'];
-  const settings = { cwd: root, encoding: 'utf8', maxBuffer: Infinity } as const;
+  const settings = { cwd: copy, encoding: 'utf8', maxBuffer: Infinity } as const;
   const bill: Bill = JSON.parse(execFileSync('npm', ['sbom', ...options], settings));
   const shipped = new Set<string>();
   for (const { name, version, dev } of lockedPackages(root)) {
