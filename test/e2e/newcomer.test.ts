@@ -100,7 +100,7 @@ beforeAll(async () => {
     if (packed === undefined) throw new Error(`install.md names ${path}, which was not packed`);
     cpSync(packed, join(cwd, path));
   }
-  await run(install, '');
+  await run(`npm init -y && ${install}`, '');
   store = await startDev();
 });
 
