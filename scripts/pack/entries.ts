@@ -42,7 +42,7 @@ export const OWN_URL = {
 /** How the text of the files that match is changed. */
 const CHANGES: readonly [RegExp, (text: string) => string][] = [
   // Unused clients of grpc-js are dropped, and their import with them. So are the two methods
-  // that make a message from a part of it, which are a tenth of the client.
+  // that make a message from a part of it, which the client never calls.
   [
     /wire\/gen\/.*\.js$/,
     (text) =>

@@ -115,11 +115,8 @@ export class Output {
 /** Returns `{name: text}`, or `{name_base64: …}` if the bytes are not UTF-8. */
 export function bytesField(name: string, bytes: Uint8Array | string): Record<string, string> {
   const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes);
-  // An object literal with a computed name would take longer than all the rest of a line.
-  const fields: Record<string, string> = {};
-  if (isUtf8(buffer)) fields[name] = buffer.toString('utf8');
-  else fields[`${name}_base64`] = buffer.toString('base64');
-  return fields;
+  if (isUtf8(buffer)) return { [name]: buffer.toString('utf8') };
+  return { [`${name}_base64`]: buffer.toString('base64') };
 }
 
 /**

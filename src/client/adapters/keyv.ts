@@ -57,10 +57,7 @@ export function keyvStore(namespace: AnyNamespace, options: KeyvStoreOptions = {
     has: async (key) => (await values().ttl(key)) !== null,
     set: async (key, value, ttlMs) => setUnlessExpired(values(), key, value, ttlMs || undefined),
     delete: async (key) => (await values().delete(key)).deleted,
-    async getMany(keys) {
-      const handle = values();
-      return inGroups(keys, async (key) => (await handle.get(key))?.value);
-    },
+    getMany: async (keys) => inGroups(keys, store.get),
     hasMany: async (keys) => inGroups(keys, store.has),
     setMany: async (entries) =>
       inGroups(entries, ({ key, value, ttl }) => store.set(key, value, ttl).then(() => true)),
