@@ -4,7 +4,7 @@ import type { Option, OptionValues } from 'commander';
 
 import { DEFAULT_BUCKETS, LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
 import { POLICIES } from '../core/placement/place.js';
-import { SPREADS } from '../core/view-leader/shard-commands.js';
+import { SPREADS } from '../core/view-leader/commands/shard-commands.js';
 import type { ViewLeaderOptions } from '../leader/leader-process.js';
 import { FOUNDING_FLAGS } from '../leader/founding.js';
 import {

@@ -15,7 +15,7 @@ import {
 } from '../client/health.js';
 import { liveNamespaces } from '../core/view/namespace.js';
 import { type View } from '../core/view/view.js';
-import { evenness, MOST_ADDED, totals } from '../core/view-leader/preview.js';
+import { evenness, MOST_ADDED, totals } from '../core/view-leader/rebalance/preview.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { isLive } from '../transport/discovery/liveness.js';
 import type { MemberStatus } from '../wire/gen/kvs/v1/leader.js';

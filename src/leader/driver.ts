@@ -2,25 +2,25 @@ import { performance } from 'node:perf_hooks';
 
 import type { LeaderReply, LeaderStatus, ViewLeader } from '../core/view-leader/view-leader.js';
 import type { Election } from '../core/election/election.js';
-import type { SettingsAnswer, SettingsChange } from '../core/view-leader/cluster-settings.js';
-import { TOGETHER_MS } from '../core/view-leader/deaths.js';
+import type { SettingsAnswer, SettingsChange } from '../core/view-leader/commands/cluster-settings.js';
+import { TOGETHER_MS } from '../core/view-leader/failures/deaths.js';
 import type { Ordinal } from '../core/common/ids.js';
 import type { Usage } from '../core/common/shares.js';
 import type { LeaderMessage, ViewUpdate } from '../core/protocol/messages.js';
 import { isOfFounding } from '../core/view-leader/founding-guard.js';
-import type { NamespaceAnswer, NamespaceCommands } from '../core/view-leader/namespace-commands.js';
+import type { NamespaceAnswer, NamespaceCommands } from '../core/view-leader/commands/namespace-commands.js';
 import type {
   Changing,
   Draining,
   Steered,
   Steering,
-} from '../core/view-leader/operator-commands.js';
+} from '../core/view-leader/commands/operator-commands.js';
 import { cannot, type OperatorRefusal, unchanged } from '../core/view-leader/operator-refusal.js';
 import type { RegisterAnswer, Registrant } from '../core/view-leader/registration.js';
-import type { Removal, Resumption } from '../core/view-leader/server-removal.js';
-import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-commands.js';
-import type { Finalized, LeaderBuild } from '../core/view-leader/upgrade.js';
-import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
+import type { Removal, Resumption } from '../core/view-leader/commands/server-removal.js';
+import type { ShardAnswer, ShardCommands } from '../core/view-leader/commands/shard-commands.js';
+import type { Finalized, LeaderBuild } from '../core/view-leader/commands/upgrade.js';
+import type { UserAnswer, UserCommands } from '../core/view-leader/commands/user-commands.js';
 import { withAddresses } from '../core/view/server-addresses.js';
 import { hasLeft, type View, type ViewDelta } from '../core/view/view.js';
 import type { KvsError } from '../runtime/kvs-error.js';

@@ -1,5 +1,5 @@
 import { BUILD } from '../core/common/build.js';
-import { slowAfterText } from '../core/view-leader/cluster-settings.js';
+import { slowAfterText } from '../core/view-leader/commands/cluster-settings.js';
 import type { ViewParameters } from '../core/view/view.js';
 
 /** Options of the view leader that become settings of the cluster when it is founded. */

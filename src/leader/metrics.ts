@@ -1,7 +1,7 @@
 import type { Ordinal } from '../core/common/ids.js';
 import { isSlow } from '../core/view/slow-members.js';
 import { isDrained, isExpected, isUp, type View } from '../core/view/view.js';
-import type { LeaderStatus, MemberStatus } from '../core/view-leader/status.js';
+import type { LeaderStatus, MemberStatus } from '../core/view-leader/status/status.js';
 import {
   type MetricsPage,
   NAMED_NAMESPACES,

@@ -1,7 +1,7 @@
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import type { Removal } from '../core/view-leader/server-removal.js';
+import type { Removal } from '../core/view-leader/commands/server-removal.js';
 import type { RemoveServerRequest } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderDriver } from './driver.js';
 

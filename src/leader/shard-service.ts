@@ -2,14 +2,14 @@ import type { sendUnaryData } from '@grpc/grpc-js';
 
 import { shardOfBucket } from '../core/view/copies.js';
 import { MemberState, type View } from '../core/view/view.js';
-import type { MemberStatus } from '../core/view-leader/status.js';
+import type { MemberStatus } from '../core/view-leader/status/status.js';
 import type { ViewLeader } from '../core/view-leader/view-leader.js';
-import type { PreviewAnswer } from '../core/view-leader/preview.js';
+import type { PreviewAnswer } from '../core/view-leader/rebalance/preview.js';
 import {
   type ShardAnswer,
   shardMembers,
   type ShardCommands,
-} from '../core/view-leader/shard-commands.js';
+} from '../core/view-leader/commands/shard-commands.js';
 import { preconditionError } from '../transport/grpc-errors.js';
 import { memberToWire } from '../wire/convert-view.js';
 import type {

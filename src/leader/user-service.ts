@@ -1,7 +1,7 @@
 import { Right, tokenIdOf, type User } from '../core/view/access.js';
-import type { ClusterSettings } from '../core/view-leader/cluster-settings.js';
+import type { ClusterSettings } from '../core/view-leader/commands/cluster-settings.js';
 import { unchanged } from '../core/view-leader/operator-refusal.js';
-import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
+import type { UserAnswer, UserCommands } from '../core/view-leader/commands/user-commands.js';
 import type { View } from '../core/view/view.js';
 import { fromBinary, toBinary } from '../wire/binary.js';
 import { userFromWire } from '../wire/convert-view.js';

@@ -14,7 +14,7 @@ import {
 import { isTight } from '../../src/core/protocol/disk-use.js';
 import type { CommitStall } from '../../src/core/protocol/commit-stall.js';
 import type { RegisterAnswer, Registrant } from '../../src/core/view-leader/registration.js';
-import type { OperatorCommands } from '../../src/core/view-leader/operator-commands.js';
+import type { OperatorCommands } from '../../src/core/view-leader/commands/operator-commands.js';
 import {
   learnersOf,
   type LogRow,

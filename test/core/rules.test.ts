@@ -8,7 +8,7 @@ import { DEDUP_AGE_MS, RequestResults } from '../../src/core/protocol/request-re
 import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
 import { ballotEpoch, makeBallot, MAX_INCARNATION } from '../../src/core/common/ids.js';
 import { PrimaryLease } from '../../src/core/replication/primary-lease.js';
-import { FailureDetector } from '../../src/core/view-leader/failure-detector.js';
+import { FailureDetector } from '../../src/core/view-leader/failures/failure-detector.js';
 import { afterUncertainty, Operation, Result } from '../../src/core/common/operation.js';
 import { PreparedEntries } from '../../src/core/replication/prepared-entries.js';
 import { Code, CODES } from '../../src/core/common/codes.js';

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 
 import type { Users } from '../../src/core/view/access.js';
 import { cannot } from '../../src/core/view-leader/operator-refusal.js';
-import type { Removal } from '../../src/core/view-leader/server-removal.js';
+import type { Removal } from '../../src/core/view-leader/commands/server-removal.js';
 import { removeWhenKnown } from '../../src/leader/removal.js';
 
 const REMOVED: Removal = { ok: true, buckets: 1, lost: 0, older: [] };

@@ -2,7 +2,7 @@ import type { Revision } from '../../core/common/ordered.js';
 import { isUserName } from '../../core/view/access.js';
 import { liveNamespaces, type Namespace } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
-import { nameProblem } from '../../core/view-leader/namespace-commands.js';
+import { nameProblem } from '../../core/view-leader/commands/namespace-commands.js';
 import { asBuffer, WireError } from '../../wire/binary.js';
 import { checkRanges } from '../../wire/check.js';
 import { viewFromWire } from '../../wire/convert-view.js';

@@ -10,7 +10,7 @@ import {
   namespaceNamed,
 } from '../../core/view/namespace.js';
 import { protocolOf, type View } from '../../core/view/view.js';
-import { nameProblem } from '../../core/view-leader/namespace-commands.js';
+import { nameProblem } from '../../core/view-leader/commands/namespace-commands.js';
 import { fromBinary } from '../../wire/binary.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { durationText, printable } from '../output.js';

@@ -5,7 +5,7 @@ import {
   type Movement,
   type PolicyRow,
 } from '../../core/placement/compare-policies.js';
-import { evenness, MOST_ADDED, totals } from '../../core/view-leader/preview.js';
+import { evenness, MOST_ADDED, totals } from '../../core/view-leader/rebalance/preview.js';
 import { MemberState } from '../../core/view/view.js';
 import type {
   GetStatusResponse,

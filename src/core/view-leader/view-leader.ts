@@ -1,10 +1,10 @@
-import { ClusterSettings, type SettingsChange, withSettings } from './cluster-settings.js';
+import { ClusterSettings, type SettingsChange, withSettings } from './commands/cluster-settings.js';
 import type { Usage } from '../common/shares.js';
-import { RebalanceProgress } from './rebalance-progress.js';
+import { RebalanceProgress } from './rebalance/rebalance-progress.js';
 import { NextView } from './next-view.js';
 import { type BucketId, type Epoch, type LogId, NOBODY, type Ordinal } from '../common/ids.js';
-import { Deaths } from './deaths.js';
-import { type DetectorSettings, FailureDetector } from './failure-detector.js';
+import { Deaths } from './failures/deaths.js';
+import { type DetectorSettings, FailureDetector } from './failures/failure-detector.js';
 import type { FailureDomains } from '../view/failure-domains.js';
 import { FoundingGuard } from './founding-guard.js';
 import {
@@ -15,14 +15,14 @@ import {
   type Reconfigure,
   type ViewUpdate,
 } from '../protocol/messages.js';
-import { ClockSkews } from './clock-skews.js';
-import { LogMarks } from './log-marks.js';
+import { ClockSkews } from './failures/clock-skews.js';
+import { LogMarks } from './failures/log-marks.js';
 import { namespaceSizes, ReportedSizes } from '../protocol/namespace-sizes.js';
-import { NamespaceCommands } from './namespace-commands.js';
-import { OperatorCommands } from './operator-commands.js';
+import { NamespaceCommands } from './commands/namespace-commands.js';
+import { OperatorCommands } from './commands/operator-commands.js';
 import type { ConnectFailure, LeaderOutbox } from './outbox.js';
-import { type PreviewAnswer, previewOf, type Supposition } from './preview.js';
-import { Reachability } from './reachability.js';
+import { type PreviewAnswer, previewOf, type Supposition } from './rebalance/preview.js';
+import { Reachability } from './failures/reachability.js';
 import {
   buildRefusal,
   isSame,
@@ -31,11 +31,11 @@ import {
   type Registrant,
   renamedWith,
 } from './registration.js';
-import { Planner } from './planner.js';
-import { SealedLogs } from './sealed-logs.js';
-import { ShardCommands } from './shard-commands.js';
-import { afterRestart, type Finding, SlowServers } from './slow-servers.js';
-import { type LeaderStatus, statusOf } from './status.js';
+import { Planner } from './rebalance/planner.js';
+import { SealedLogs } from './failures/sealed-logs.js';
+import { ShardCommands } from './commands/shard-commands.js';
+import { afterRestart, type Finding, SlowServers } from './failures/slow-servers.js';
+import { type LeaderStatus, statusOf } from './status/status.js';
 import {
   dropForgotten,
   isSuccessor,
@@ -58,10 +58,10 @@ import {
   type LeaderBuild,
   upgradeOf,
   type UpgradeStatus,
-} from './upgrade.js';
-import { endDrains, limitRetired, noteAbsorbed, noteKept } from './server-removal.js';
-import { UserCommands } from './user-commands.js';
-import { type FloorSettings, WriteFloors } from './write-floors.js';
+} from './commands/upgrade.js';
+import { endDrains, limitRetired, noteAbsorbed, noteKept } from './commands/server-removal.js';
+import { UserCommands } from './commands/user-commands.js';
+import { type FloorSettings, WriteFloors } from './failures/write-floors.js';
 import {
   ABSENT_MS,
   isReplaceable,
@@ -75,7 +75,7 @@ import {
 } from '../view/replica-set-changes.js';
 
 export type { LeaderNotice, LeaderOutbox, LeaderRefusal, LeaderReply } from './outbox.js';
-export type { LeaderStatus } from './status.js';
+export type { LeaderStatus } from './status/status.js';
 
 export interface LeaderSettings extends DetectorSettings, FloorSettings {
   /** The settings of a new cluster; an existing one has them in its view, see `ClusterSettings`. */

@@ -1,4 +1,4 @@
-import type { SettingsChange } from '../../core/view-leader/cluster-settings.js';
+import type { SettingsChange } from '../../core/view-leader/commands/cluster-settings.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import { Election, type ElectionOutbox } from '../../core/election/election.js';
 import type { Candidate, StoreRecord } from '../../core/election/record.js';
@@ -11,9 +11,9 @@ import {
 } from '../../core/view-leader/view-leader.js';
 import type { LeaderMessage } from '../../core/protocol/messages.js';
 import type { HistoryLimits, Mode } from '../../core/view/namespace.js';
-import type { Steering } from '../../core/view-leader/operator-commands.js';
+import type { Steering } from '../../core/view-leader/commands/operator-commands.js';
 import type { RegisterAnswer, Registrant } from '../../core/view-leader/registration.js';
-import type { PermissionChange } from '../../core/view-leader/user-commands.js';
+import type { PermissionChange } from '../../core/view-leader/commands/user-commands.js';
 import { isUp, NO_VIEW, type View, type ViewDelta } from '../../core/view/view.js';
 import type { Clock, ProcessClock } from './clock.js';
 import type { Codec } from './codec.js';

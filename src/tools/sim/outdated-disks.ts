@@ -7,7 +7,7 @@ import { Operation, type Result } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
 import { NO_CONTEXT } from '../../core/common/session-context.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
-import { keepersIn } from '../../core/view-leader/outdated-warnings.js';
+import { keepersIn } from '../../core/view-leader/status/outdated-problems.js';
 import { bucketOf } from '../../core/view/key-location.js';
 import { FIRST_ORDERED, keyIn, Mode, namespaceOf, plainKey } from '../../core/view/namespace.js';
 import { learnersOf } from '../../core/view/view.js';

@@ -1,7 +1,7 @@
 import { TIME_ERROR } from '../../core/causal/clock.js';
 import { BUILD } from '../../core/common/build.js';
 import type { CausalChange } from '../../core/protocol/causal-change.js';
-import type { SettingsChange } from '../../core/view-leader/cluster-settings.js';
+import type { SettingsChange } from '../../core/view-leader/commands/cluster-settings.js';
 import type { BucketId, LogId, Ordinal } from '../../core/common/ids.js';
 import type { LeaderSettings } from '../../core/view-leader/view-leader.js';
 import type { RegisterAnswer } from '../../core/view-leader/registration.js';

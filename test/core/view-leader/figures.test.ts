@@ -4,7 +4,7 @@ import { expect, test } from '@jest/globals';
 import { copiesText } from '../../../src/client/health.js';
 import { Heartbeat } from '../../../src/core/protocol/messages.js';
 import { machineNames } from '../../../src/core/view/machine-names.js';
-import { ClockSkews } from '../../../src/core/view-leader/clock-skews.js';
+import { ClockSkews } from '../../../src/core/view-leader/failures/clock-skews.js';
 import { ALONE } from '../../../src/leader/roles.js';
 import { statusToWire } from '../../../src/leader/status.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';

@@ -2,7 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import type { HeldCopy } from '../../../src/core/protocol/messages.js';
 import { Mode, USUAL_HISTORY } from '../../../src/core/view/namespace.js';
-import { survivorsOf } from '../../../src/core/view-leader/server-removal.js';
+import { survivorsOf } from '../../../src/core/view-leader/commands/server-removal.js';
 import { MemberState } from '../../../src/core/view/view.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';
 

@@ -8,7 +8,7 @@ import type { View } from '../../../src/core/view/view.js';
 import type {
   PermissionChange,
   UserCommands,
-} from '../../../src/core/view-leader/user-commands.js';
+} from '../../../src/core/view-leader/commands/user-commands.js';
 import { ViewRecovery } from '../../../src/core/view-leader/view-recovery.js';
 import { WRONG_CERTIFICATE } from '../../../src/core/view-leader/registration.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';

@@ -3,7 +3,7 @@ import { PermissionChecker } from '../../checkers/permissions.js';
 import { Code } from '../../../core/common/codes.js';
 import { Operation, refused, type Result } from '../../../core/common/operation.js';
 import type { StepResult } from '../../../core/common/ordered.js';
-import type { PermissionChange } from '../../../core/view-leader/user-commands.js';
+import type { PermissionChange } from '../../../core/view-leader/commands/user-commands.js';
 import { CLIENTS, type Node } from '../network.js';
 import type { Users, World } from '../world.js';
 import { BACKUP_NODE } from './backup-client.js';

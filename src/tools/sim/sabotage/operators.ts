@@ -1,6 +1,6 @@
 import { Spread } from '../../../core/placement/spread.js';
 import { ViewLeader } from '../../../core/view-leader/view-leader.js';
-import { ServerRemoval } from '../../../core/view-leader/server-removal.js';
+import { ServerRemoval } from '../../../core/view-leader/commands/server-removal.js';
 import { crashLeader } from '../faults/faults.js';
 import { loseTheLast, OPERATOR_FAULTS } from '../faults/operator-faults.js';
 import { wrap } from './patch.js';

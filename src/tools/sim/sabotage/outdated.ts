@@ -1,8 +1,8 @@
 import { KeptCopies } from '../../../core/server/kept-copies.js';
 import { Replicas } from '../../../core/server/replicas.js';
-import { LogMarks } from '../../../core/view-leader/log-marks.js';
+import { LogMarks } from '../../../core/view-leader/failures/log-marks.js';
 import { NextView } from '../../../core/view-leader/next-view.js';
-import { WriteFloors } from '../../../core/view-leader/write-floors.js';
+import { WriteFloors } from '../../../core/view-leader/failures/write-floors.js';
 import { wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 

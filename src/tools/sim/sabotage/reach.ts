@@ -1,7 +1,7 @@
 import type { Epoch } from '../../../core/common/ids.js';
-import { Reachability } from '../../../core/view-leader/reachability.js';
+import { Reachability } from '../../../core/view-leader/failures/reachability.js';
 import { HeartbeatSender } from '../../../core/server/heartbeat-sender.js';
-import { WriteFloors } from '../../../core/view-leader/write-floors.js';
+import { WriteFloors } from '../../../core/view-leader/failures/write-floors.js';
 import { type Settings, twoReplicas } from '../settings.js';
 import { type Undo, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';

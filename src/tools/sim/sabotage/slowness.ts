@@ -1,5 +1,5 @@
 import { PaceMonitor } from '../../../core/replication/pace-monitor.js';
-import { SlowServers } from '../../../core/view-leader/slow-servers.js';
+import { SlowServers } from '../../../core/view-leader/failures/slow-servers.js';
 import { partition } from '../faults/faults.js';
 import { stutter } from '../faults/slow-faults.js';
 import { wrap } from './patch.js';

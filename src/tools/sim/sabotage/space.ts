@@ -1,5 +1,5 @@
-import { DiskBudget } from '../../../core/view-leader/disk-budget.js';
-import { Planner } from '../../../core/view-leader/planner.js';
+import { DiskBudget } from '../../../core/view-leader/rebalance/disk-budget.js';
+import { Planner } from '../../../core/view-leader/rebalance/planner.js';
 import { Backfill } from '../../../core/replication/backfill.js';
 import { wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';

@@ -1,8 +1,8 @@
 import { LogCheck } from '../../../core/replication/log-check.js';
 import { CatchUpSender } from '../../../core/replication/catch-up-sender.js';
 import { NextView } from '../../../core/view-leader/next-view.js';
-import { FailureDetector } from '../../../core/view-leader/failure-detector.js';
-import { SealedLogs } from '../../../core/view-leader/sealed-logs.js';
+import { FailureDetector } from '../../../core/view-leader/failures/failure-detector.js';
+import { SealedLogs } from '../../../core/view-leader/failures/sealed-logs.js';
 import { Primary } from '../../../core/replication/primary.js';
 import { Replicas } from '../../../core/server/replicas.js';
 import { StorageServer } from '../../../core/server/storage-server.js';
