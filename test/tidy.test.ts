@@ -65,9 +65,10 @@ const mayImportInCore: Record<string, readonly string[]> = {
   view: ['common'],
   placement: ['common', 'view'],
   protocol: ['common', 'view'],
+  reports: ['common', 'view'],
   records: ['common', 'view', 'protocol'],
   watches: ['common', 'protocol', 'records'],
-  'view-leader': ['common', 'view', 'placement', 'protocol'],
+  'view-leader': ['common', 'view', 'placement', 'protocol', 'reports'],
   election: ['common', 'view', 'protocol', 'view-leader'],
   replication: ['common', 'view', 'protocol', 'records'],
   ordered: ['common', 'view', 'protocol', 'records', 'watches', 'replication'],
@@ -107,6 +108,7 @@ const mayImportInCore: Record<string, readonly string[]> = {
     'operations',
     'causal',
     'integrity',
+    'reports',
   ],
 };
 

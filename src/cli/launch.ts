@@ -5,7 +5,8 @@ import process from 'node:process';
 
 import type { Command } from 'commander';
 
-import { joinCommand, type Launch, LAUNCH_LIMITS } from '../core/view/launch.js';
+import { commandText } from '../core/common/advice.js';
+import { joinArguments, type Launch, LAUNCH_LIMITS } from '../core/view/launch.js';
 import { CommandError, Exit } from './exit-code.js';
 
 /**
@@ -50,7 +51,7 @@ function isManaged(): boolean {
 export function directoryInUse({ dataDir, options }: Launch): CommandError {
   let number = 2;
   while (existsSync(`${dataDir}-${number}`)) number += 1;
-  const another = joinCommand(options, `${dataDir}-${number}`);
+  const another = commandText('kvs-server', ...joinArguments(options, `${dataDir}-${number}`));
   return new CommandError(
     'IN_USE',
     `${dataDir} is in use by another process; nothing was changed`,

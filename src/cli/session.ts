@@ -16,7 +16,7 @@ import { LIMITS } from '../core/common/limits.js';
 import type { GetStatusResponse, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
 import { shellLine } from '../core/common/advice.js';
 import { SOME_LEADER } from '../core/view/launch.js';
-import { withClusterFlags } from './advice.js';
+import { clusterFlags, withClusterFlags } from './advice.js';
 import { CommandError, Exit } from './exit-code.js';
 import { readText } from './files/whole-files.js';
 import { type Keys, keysIn } from './keys.js';
@@ -109,10 +109,20 @@ export class Session {
 
   /** Completes the commands in a text of the view leader with the way to this cluster. */
   advice(text: string): string {
+    const way = (): string => shellLine(this.leaderOptions);
+    return withClusterFlags(text, this.program).replaceAll(SOME_LEADER, way);
+  }
+
+  /** Does the same for a command that is a list of arguments. */
+  remedy(words: readonly string[]): string[] {
+    const own = words.flatMap((word) => (word === SOME_LEADER ? this.leaderOptions : word));
+    return [...own, ...clusterFlags(words.join(' '), this.program)];
+  }
+
+  private get leaderOptions(): string[] {
     const { addresses = DEFAULT_LEADER, isSecure = false } = this.url ?? {};
     const hasTls = isSecure || Boolean(this.program.opts<GlobalOptions>().certsDir);
-    const option = shellLine([`--leader=${addresses}`, ...securityOptions(addresses, hasTls)]);
-    return withClusterFlags(text, this.program).replaceAll(SOME_LEADER, () => option);
+    return [`--leader=${addresses}`, ...securityOptions(addresses, hasTls)];
   }
 
   get backupKeyFile(): string | undefined {

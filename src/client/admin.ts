@@ -4,7 +4,7 @@ import { Code } from '../core/common/codes.js';
 import type { Key } from '../core/common/ids.js';
 import { LIMITS } from '../core/common/limits.js';
 import { replicasOf, shardOfBucket } from '../core/view/copies.js';
-import { machinesOf } from './health.js';
+import { factsOf, machinesOf, problemIn, problemOf, reportedIn } from './health.js';
 import { bucketOf, tagOf } from '../core/view/key-location.js';
 import {
   DEFAULT_NAMESPACE,
@@ -350,6 +350,10 @@ function stateOf(state: number): api.ServerStatus['state'] {
 
 function statusOf(status: GetStatusResponse): api.ClusterStatus {
   const { clusterId, epoch, records, underReplicated, unavailable, viewChange, brake } = status;
+  // Of the view leader's problems, a tenant gets only its own.
+  const hidden =
+    status.partial && brake !== '' ? [problemIn(brake, 'mass-failure', 'critical')] : [];
+  const problems = [...hidden, ...reportedIn(status)].map(problemOf);
   const nameOf = machinesOf(status);
   const servers = status.members.flatMap(({ member, buckets, primaries, bytes, ...rest }) => {
     if (member === undefined) return [];
@@ -380,10 +384,9 @@ function statusOf(status: GetStatusResponse): api.ClusterStatus {
     underReplicated,
     unavailable,
     rebalance: phase === 'idle' ? null : { paused, replicasPlanned, replicasMoved },
-    warnings:
-      brake === '' || status.warnings.includes(brake)
-        ? status.warnings
-        : [brake, ...status.warnings],
+    events: status.events.map(factsOf),
+    problems,
+    warnings: problems.map(({ text }) => text),
   };
 }
 

@@ -1,4 +1,5 @@
 import { leaderCommand } from '../transport/address.js';
+import { NO_ANSWER, NOT_SERVED } from '../transport/grpc/call-error.js';
 
 /** Why an address cannot be used, and how to correct that. */
 export interface Cause {
@@ -6,7 +7,7 @@ export interface Cause {
   readonly hint: string;
 }
 
-type Row = readonly [RegExp, (address: string) => string, hint: string];
+type Row = readonly [RegExp, (address: string) => string, hint: string, own?: string];
 
 /** Describes a view without buckets. `servers`: number of registered servers. */
 export function unfounded(servers: number): Cause {
@@ -40,7 +41,7 @@ export function standingBy(storeProblem: string): Cause {
   };
 }
 
-/** Causes by the text of the system or the peer. The first matching row counts. */
+/** Causes by the text of the system or another library, or by a constant. The first counts. */
 const ROWS: readonly Row[] = [
   [
     /ECONNREFUSED/,
@@ -54,14 +55,15 @@ const ROWS: readonly Row[] = [
     'correct the host name, or use an IP address',
   ],
   [
-    /KeyValueService\/\w+ is not served here/,
+    /KeyValueService\//,
     (address) => `${address} is a view leader, not a server`,
     'give this address to --leader, and leave out --server',
   ],
   [
-    /unimplemented|is not served here|status code 4\d\d|not SETTINGS|Protocol error/i,
+    /unimplemented|status code 4\d\d|not SETTINGS|Protocol error/i,
     (address) => `${address} is not a kvs process`,
     'correct the address: use the --listen port of a view leader or a server',
+    NOT_SERVED,
   ],
   [
     /EHOSTUNREACH|ENETUNREACH|ENETDOWN/,
@@ -69,24 +71,27 @@ const ROWS: readonly Row[] = [
     'check the network and the address',
   ],
   [
-    /ETIMEDOUT|no answer|deadline/i,
+    /ETIMEDOUT|deadline/i,
     (address) => `no answer from ${address}`,
     'check that the process runs and has CPU time, and that no firewall drops packets',
+    NO_ANSWER,
   ],
 ];
 
-/** `details`: error text of a call to `address`. `hasTls`: the client uses TLS. */
-export function causeOf(details: string, address: string, hasTls = false): Cause {
-  if (details.startsWith('this is the HTTP port of a kvs ')) {
-    const [what = '', ...ports] = details.replace('this', () => address).split('; ');
-    return { what, hint: `correct the address: ${ports.join('; ')}` };
-  }
-  const row = ROWS.find(([pattern]) => pattern.test(details));
+/**
+ * `details`: error text of a call to `address`. `hasTls`: the client uses TLS. `isRelayed`: a server
+ * reports its failure to reach the view leader, which has another address.
+ */
+export function causeOf(
+  details: string,
+  address: string,
+  hasTls = false,
+  isRelayed = false,
+): Cause {
+  const row = ROWS.find(([pattern, , , own]) => details === own || pattern.test(details));
   if (row === undefined) return { what: `${address}: ${details}`, hint: '' };
   const [, what, hint] = row;
-  // A server may report a failure to reach the view leader, which has another address.
   const refused = /ECONNREFUSED (\S+:\d+)/.exec(details)?.[1];
-  const isRelayed = details.startsWith('view leader: ');
   // A name has several records, of which the error has one.
   const listen = isRelayed ? (refused ?? 'HOST:PORT') : address;
   return {

@@ -1,10 +1,9 @@
 // The health of a cluster, as `kvs-client status` and the console report it.
 import type { Ordinal } from '../core/common/ids.js';
+import { sentenceOf } from '../core/reports/problem-texts.js';
 import { copiesOf, copiesWanted, replicasOf } from '../core/view/copies.js';
 import { poolsOf } from '../core/view/key-location.js';
-import { howToStart } from '../core/view/launch.js';
 import { machineNames } from '../core/view/machine-names.js';
-import { withAddresses } from '../core/view/server-addresses.js';
 import {
   bucketsIn,
   isDrained,
@@ -15,8 +14,10 @@ import {
   type View,
 } from '../core/view/view.js';
 import { plural } from '../runtime/units.js';
+import { problemToWire } from '../wire/convert-report.js';
 import { memberToWire } from '../wire/convert-view.js';
-import type { GetStatusResponse, MemberStatus } from '../wire/gen/kvs/v1/leader.js';
+import type { Facts, GetStatusResponse, MemberStatus, Problem } from '../wire/gen/kvs/v1/leader.js';
+import type { ClusterProblem, ReportedFacts } from './api/admin.js';
 import type { Trial } from './trial.js';
 
 /** The view leader's report, and the result of a client's reads and writes. */
@@ -48,6 +49,9 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
   const isGone = (server: Ordinal): boolean => silent.has(server) || !isUp(view, server);
   const wanted = copiesWanted(view);
   const logs = Array.from(view.logs.values());
+  const problems = Array.from(silent, (server) =>
+    problemToWire({ kind: 'server-silent', server }, view.members),
+  );
   const work = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
   const unknown = {
     ...work,
@@ -91,32 +95,38 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     leaders: [],
     store: undefined,
     brake: '',
-    warnings: Array.from(silent, (server) => {
-      const start = howToStart(view.members.get(server)?.launch);
-      return withAddresses(`no answer from server ${server}; ${start}`, view.members);
-    }),
+    events: [],
+    problems,
+    warnings: problems.map(sentenceOf),
   };
 }
 
-export function warningsOf(findings: HealthFindings): string[] {
-  const { answer, trial, leaderProblem } = findings;
-  const effect = servesAll(findings) ? 'reads and writes continue, but ' : '';
-  // The problem of a store ends with its own advice.
-  const advice = answer.store?.problem
-    ? ''
-    : '; start the view leader again, with its previous options and data directory';
-  const leader = `${leaderProblem}; ${effect}no server can join, or take over from a failed one`;
+/** Returns a problem of which only the words are known. */
+export function problemIn(summary: string, kind = 'other', severity = 'warning'): Problem {
+  const facts = { kind, servers: [], figures: {}, names: {} };
+  return { facts, severity, remedies: [], summary, detail: '', steps: [] };
+}
+
+/** Returns what the view leader reports. During an upgrade, it may still send only words. */
+export function reportedIn({ problems, warnings }: GetStatusResponse): Problem[] {
+  return warnings.map((text, at) => problems[at] ?? problemIn(text));
+}
+
+export function problemsOf(findings: HealthFindings): Problem[] {
+  const { answer, trial, leaderProblem: why } = findings;
+  const effect = { isServing: servesAll(findings), isOfStore: Boolean(answer.store?.problem) };
+  const none = new Map();
   return [
-    ...(leaderProblem === '' ? [] : [leader + advice]),
-    ...answer.warnings,
-    ...(trial?.problems.map((problem) =>
-      withAddresses(`a client was refused: ${problem}`, trial.view.members),
-    ) ?? []),
+    ...(why === '' ? [] : [problemToWire({ kind: 'leader-silent', why, ...effect }, none)]),
+    ...reportedIn(answer),
+    ...(trial?.problems ?? []).map((one) =>
+      problemToWire({ kind: 'client-refused', why: one }, none),
+    ),
   ];
 }
 
 export function isOk(findings: HealthFindings): boolean {
-  return hasAll(findings) && !missesWrites(findings) && warningsOf(findings).length === 0;
+  return hasAll(findings) && !missesWrites(findings) && problemsOf(findings).length === 0;
 }
 
 /** True if all keys can be read and written. */
@@ -211,4 +221,20 @@ export function memberStateOf({ member, isSilent, isUnreachable }: MemberStatus)
 export function stateInView(member: Member | NonNullable<MemberStatus['member']>): string {
   const stage = stageOf(member);
   return stage === 'up' && member.slowness?.endedAtMs === 0 ? 'slow' : stage;
+}
+
+/** Returns a problem or an event as the library and `-o json` show it. */
+export function factsOf(facts: Facts | undefined): ReportedFacts {
+  const { kind = 'other', servers = [], figures = {}, names = {} } = facts ?? {};
+  const { namespace = null, user } = names;
+  return { kind, servers, namespace, user: user || null, figures };
+}
+
+export function problemOf(problem: Problem): ClusterProblem {
+  return {
+    ...factsOf(problem.facts),
+    severity: problem.severity === 'critical' ? 'critical' : 'warning',
+    remedies: problem.remedies.map(({ words }) => words),
+    text: sentenceOf(problem),
+  };
 }

@@ -10,7 +10,7 @@ import {
   memberStateOf,
   serversOf,
   statusFrom,
-  warningsOf,
+  problemsOf,
   withoutReads,
 } from '../client/health.js';
 import { liveNamespaces } from '../core/view/namespace.js';
@@ -18,6 +18,7 @@ import { type View } from '../core/view/view.js';
 import { evenness, MOST_ADDED, totals } from '../core/view-leader/rebalance/preview.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { isLive } from '../transport/discovery/liveness.js';
+import { eventFromWire } from '../wire/convert-report.js';
 import type { MemberStatus } from '../wire/gen/kvs/v1/leader.js';
 import type { ApiClient } from './api-client.js';
 import type { CallHandlers } from './call-handler.js';
@@ -31,7 +32,10 @@ export const CLUSTER_CALLS: CallHandlers<'cluster' | 'epochs' | 'preview' | 'dra
   cluster: { accepted: fields<object>({}), run: (client, _, user) => readCluster(client, user) },
   epochs: {
     accepted: fields<CallRequest<'epochs'>>({ after: whole(0, Number.MAX_SAFE_INTEGER) }),
-    run: async ({ views }, { after }) => (await views.commands.listEpochs(after)).epochs,
+    run: async ({ views }, { after }) => {
+      const { epochs } = await views.commands.listEpochs(after);
+      return epochs.map((one) => ({ ...one, events: one.events.map(eventFromWire) }));
+    },
   },
   preview: {
     accepted: fields<CallRequest<'preview'>>({
@@ -106,7 +110,7 @@ async function readCluster(client: ApiClient, user: string): Promise<ClusterRepo
     policy: view.parameters.policy,
     copies: copiesText(answer),
     health: healthOf(findings),
-    warnings: warningsOf(findings),
+    problems: problemsOf(findings),
     up,
     down,
     records: isCounted(findings) && !(isPartial && sizes.size === 0) ? answer.records : null,

@@ -1,5 +1,6 @@
 // What the page and its server exchange: `POST console/api/NAME` with a request as JSON. This is no
 // public interface, because both ends come from the same build.
+import type { Explanation } from '../core/reports/problem-texts.js';
 
 /** A key or a name of a lock, with `\xNN` for bytes that are no visible text, and `\\` for `\`. */
 export type KeyText = string;
@@ -99,7 +100,7 @@ export interface ClusterReport {
   /** The copies that the buckets have, and those that they should have. */
   readonly copies: string;
   readonly health: { readonly level: 'good' | 'warning' | 'critical'; readonly text: string };
-  readonly warnings: readonly string[];
+  readonly problems: readonly Explanation[];
   readonly up: number;
   readonly down: number;
   /** Null while the view leader does not answer, or if the user may see no namespace's size. */
@@ -124,6 +125,7 @@ export interface EpochRow {
   readonly epoch: number;
   readonly atMs: number;
   readonly reason: string;
+  readonly events: readonly { readonly kind: string }[];
   readonly subject: string;
   readonly viewChange: number;
 }

@@ -43,6 +43,7 @@ export function afterAdoption(handlers: object, active: () => Tenure | null): ob
 
 async function whenAdopted({ machine, view }: Tenure, answer: () => void): Promise<void> {
   const untilMs = performance.now() + MOST_MS;
-  while (!machine.isAdopted(view.epoch) && performance.now() < untilMs) await sleep(AGAIN_MS);
+  while (!machine.liveness.isAdopted(view.epoch) && performance.now() < untilMs)
+    await sleep(AGAIN_MS);
   answer();
 }

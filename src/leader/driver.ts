@@ -2,13 +2,19 @@ import { performance } from 'node:perf_hooks';
 
 import type { LeaderReply, LeaderStatus, ViewLeader } from '../core/view-leader/view-leader.js';
 import type { Election } from '../core/election/election.js';
-import type { SettingsAnswer, SettingsChange } from '../core/view-leader/commands/cluster-settings.js';
+import type {
+  SettingsAnswer,
+  SettingsChange,
+} from '../core/view-leader/commands/cluster-settings.js';
 import { TOGETHER_MS } from '../core/view-leader/failures/deaths.js';
 import type { Ordinal } from '../core/common/ids.js';
 import type { Usage } from '../core/common/shares.js';
 import type { LeaderMessage, ViewUpdate } from '../core/protocol/messages.js';
 import { isOfFounding } from '../core/view-leader/founding-guard.js';
-import type { NamespaceAnswer, NamespaceCommands } from '../core/view-leader/commands/namespace-commands.js';
+import type {
+  NamespaceAnswer,
+  NamespaceCommands,
+} from '../core/view-leader/commands/namespace-commands.js';
 import type {
   Changing,
   Draining,
@@ -21,21 +27,17 @@ import type { Removal, Resumption } from '../core/view-leader/commands/server-re
 import type { ShardAnswer, ShardCommands } from '../core/view-leader/commands/shard-commands.js';
 import type { Finalized, LeaderBuild } from '../core/view-leader/commands/upgrade.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/commands/user-commands.js';
-import { withAddresses } from '../core/view/server-addresses.js';
+import { problemText } from '../core/reports/problem-texts.js';
+import type { Problem } from '../core/reports/problem.js';
 import { hasLeft, type View, type ViewDelta } from '../core/view/view.js';
 import type { KvsError } from '../runtime/kvs-error.js';
 import { type Guard, OpenGuard } from '../transport/security/guard.js';
-import { certificateWarnings } from './certificate-ends.js';
+import { certificateProblems } from './certificate-ends.js';
 import { DEPOSED, UNKNOWN_OUTCOME } from './command-error.js';
 import { Connector } from './connector.js';
-import { RecentEpochs } from './recent-epochs.js';
 import { RefusedServers } from './refused-servers.js';
 
-const NEARLY_FULL = "the view leader's disk is nearly full";
-const DISK_IS_FULL = "the view leader's disk is full: the cluster's configuration cannot change";
-const STORE_FULL =
-  "the cluster's metadata has nearly reached the size limit of the view store: remove users, " +
-  'permissions or tokens';
+const STORE_FULL = unchanged('VIEW_STORE_FULL', problemText({ kind: 'view-store-nearly-full' }));
 
 /** What a tenure (one period as the active view leader) needs of the process that runs it. */
 export interface TenureHost {
@@ -67,9 +69,8 @@ export class LeaderDriver {
   /** The newest durable view. Other processes receive only durable views. */
   private durable: View;
   private isOver = false;
-  /** Returns further warnings for `status`. */
-  outerWarnings: () => readonly string[] = () => [];
-  readonly epochs: RecentEpochs;
+  /** Returns further problems for `status`. */
+  outerProblems: () => readonly Problem[] = () => [];
   private readonly refused = new RefusedServers();
   private readonly connector: Connector;
 
@@ -92,7 +93,6 @@ export class LeaderDriver {
       setTimeout(() => host.tick(), TOGETHER_MS + 2).unref();
     });
     this.durable = machine.view;
-    this.epochs = new RecentEpochs(machine.view);
   }
 
   /** The newest durable view. */
@@ -148,17 +148,17 @@ export class LeaderDriver {
 
   /** True when the server is up and sends heartbeats. */
   isLive(server: Ordinal): boolean {
-    return this.machine.isLive(server);
+    return this.machine.liveness.isLive(server);
   }
 
   /** Returns the random start id of the process that sends this server's heartbeats, if any. */
   heardStart(server: Ordinal): number | undefined {
-    return this.machine.heardStart(server, performance.now());
+    return this.machine.liveness.heardStart(server, performance.now());
   }
 
   /** Time since the last heartbeat of the server with this id, ms. */
   silentMs(id: string): number {
-    return this.machine.silentMs(id, performance.now());
+    return this.machine.liveness.silentMs(id, performance.now());
   }
 
   async remove(id: string, acceptLoss: boolean, dryRun: boolean): Promise<Removal> {
@@ -188,7 +188,7 @@ export class LeaderDriver {
 
   /** Activates the newest protocol version. `leaders` returns all view leaders, this one too. */
   async finalizeUpgrade(leaders: () => readonly LeaderBuild[]): Promise<Finalized> {
-    return this.changed(() => this.machine.finalizeUpgrade(leaders()));
+    return this.changed(() => this.machine.upgrade.finalize(leaders()));
   }
 
   /** Starts to move all data off a server, or with `undo` stops that. */
@@ -214,7 +214,7 @@ export class LeaderDriver {
     change: (namespaces: NamespaceCommands) => NamespaceAnswer,
     grows = false,
   ): Promise<NamespaceAnswer> {
-    if (grows && this.host.isStoreFull) return unchanged('VIEW_STORE_FULL', STORE_FULL);
+    if (grows && this.host.isStoreFull) return STORE_FULL;
     return this.changed(() => change(this.machine.namespaces));
   }
 
@@ -224,7 +224,7 @@ export class LeaderDriver {
    * already authorised, so they are executed first: none may run after a revocation (S2).
    */
   async users(change: (users: UserCommands) => UserAnswer, grows = false): Promise<UserAnswer> {
-    if (grows && this.host.isStoreFull) return unchanged('VIEW_STORE_FULL', STORE_FULL);
+    if (grows && this.host.isStoreFull) return STORE_FULL;
     const refusal = this.refusal();
     if (refusal !== null) return refusal;
     for (const carryOut of this.admitted) carryOut();
@@ -252,7 +252,7 @@ export class LeaderDriver {
     if (server === undefined) return;
     this.streams.delete(reply);
     this.streamOf.delete(server);
-    this.machine.onStreamEnded(server, performance.now());
+    this.machine.liveness.onStreamEnded(server, performance.now());
     this.host.flushSoon();
   }
 
@@ -278,8 +278,7 @@ export class LeaderDriver {
 
   status(): LeaderStatus {
     const status = this.statusWithStore();
-    const named = (text: string): string => withAddresses(text, this.machine.view.members);
-    const viewChange = { ...status.viewChange, waitsFor: named(status.viewChange.waitsFor) };
+    const viewChange = { ...status.viewChange };
     // Shows a new cluster as waiting until its first placement is stored, because servers learn of
     // their buckets only then.
     if (this.durable.rows.length === 0 && this.machine.view.rows.length > 0) {
@@ -291,37 +290,32 @@ export class LeaderDriver {
       const { emptied, ...member } = one.member;
       if (!emptied || this.durable.members.get(member.ordinal)?.emptied) return one;
       if (viewChange.phase === 'idle') viewChange.phase = 'dropping';
-      return { ...one, member, drainWaitsFor: 'the view leader has not saved the change yet' };
+      return { ...one, member, drainWaitsFor: { kind: 'drain-unsaved' } as const };
     });
-    return { ...status, members, viewChange, warnings: status.warnings.map(named) };
+    return { ...status, members, viewChange };
   }
 
   private statusWithStore(): LeaderStatus {
     const now = performance.now();
     const known = this.machine.status(now);
-    const warnings = [
-      ...known.warnings,
-      ...this.outerWarnings(),
-      ...this.refused.warnings(now),
-      ...certificateWarnings(this.guard.validity, this.connector.certificateEnds, Date.now()),
+    const problems = [
+      ...known.problems,
+      ...this.outerProblems(),
+      ...this.refused.problems(now),
+      ...certificateProblems(this.guard.validity, this.connector.certificateEnds, Date.now()),
     ];
-    const status = { ...known, warnings };
-    const { problem } = this.host.election;
-    if (problem === '') {
-      if (this.host.isStoreFull) warnings.unshift(STORE_FULL);
-      if (this.hasSpace()) return status;
-      const warning = `${NEARLY_FULL}: it takes no commands that change anything; free up space`;
-      return { ...status, warnings: [warning, ...warnings] };
+    const { problem: why } = this.host.election;
+    if (why === '') {
+      if (this.host.isStoreFull) problems.unshift({ kind: 'view-store-nearly-full' });
+      if (!this.hasSpace()) problems.unshift({ kind: 'leader-disk-nearly-full' });
+      return { ...known, problems };
     }
     // Reports the durable epoch, because servers have not received the one that is being written.
     const { epoch, reason, rows } = this.durable;
     const { rows: next } = this.machine.view;
     const late = rows.filter(({ replicas }, at) => replicas[0] !== next[at]?.replicas[0]).length;
-    const effect = late === 0 ? '' : `, and the keys of ${late} buckets wait for another primary`;
-    const warning = this.isDiskFull
-      ? `${DISK_IS_FULL}${effect}; free up space`
-      : `the cluster's configuration cannot change${effect}: ${problem}`;
-    return { ...status, epoch, reason, warnings: [warning, ...warnings] };
+    const kind = this.isDiskFull ? 'leader-disk-full' : 'view-store-fails';
+    return { ...known, epoch, reason, problems: [{ kind, buckets: late, why }, ...problems] };
   }
 
   /** Steps down and closes all streams, so servers and clients look for the active view leader. */
@@ -336,7 +330,6 @@ export class LeaderDriver {
   /** Sends a view that has become durable to all servers and watching clients. */
   publish(delta: ViewDelta, view: View): void {
     this.durable = view;
-    this.epochs.add(delta, view);
     const { certificateEnds } = this.connector;
     for (const one of delta.members) if (hasLeft(one)) certificateEnds.delete(one.ordinal);
     const update: ViewUpdate = { type: 'viewUpdate', view: null, delta };
@@ -382,7 +375,10 @@ export class LeaderDriver {
   private refusal(): OperatorRefusal | null {
     if (this.isOver) return DEPOSED;
     if (this.isDiskFull || !this.hasSpace()) {
-      return cannot('DISK_FULL', `${NEARLY_FULL}; nothing was changed; free up space`);
+      return cannot(
+        'DISK_FULL',
+        "the view leader's disk is nearly full; nothing was changed; free up space",
+      );
     }
     const { problem } = this.host.election;
     if (problem === '') return null;

@@ -12,7 +12,8 @@ import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transpor
 import { isLive } from '../transport/discovery/liveness.js';
 import { DiskWatch, type DiskSpaceLevel } from '../runtime/disk-watch.js';
 import { HttpListener, type Site } from '../transport/http-listener.js';
-import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
+import { type Logger, shownWith } from '../runtime/logger.js';
+import { problemText } from '../core/reports/problem-texts.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
 import { Listener, withoutPages } from '../transport/listener.js';
 import { KEY_VALUE_METHODS } from '../transport/methods.js';
@@ -31,7 +32,7 @@ import { ElectionDriver } from './election-driver.js';
 import { type FoundingOptions, ignoredOptions, parametersOf } from './founding.js';
 import { LeaderMetrics } from './metrics.js';
 import { RecoveryGate } from './recovery-gate.js';
-import { roleLines, type Roles, standbyWarnings } from './roles.js';
+import { roleLines, type Roles, standbyProblems } from './roles.js';
 import { RELAYED_STREAMS, serverRelay } from './server-relay.js';
 import { LEADER_SERVICE, leaderService } from './service.js';
 import { standbyGuard } from './standby-guard.js';
@@ -129,7 +130,6 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   const recovery = options.recover ? new ViewRecovery(new Set(options.recoverWithout)) : null;
   const checks = new AddressChecks(credentials, options.standalone !== undefined);
   const gate = new RecoveryGate(recovery, log, checks);
-  useAddresses(log, () => gate.view);
   const statusLog = new StatusLog(() => gate.driver, log);
   const lostView = new LoggedProblem(log);
   const roles: Roles = {
@@ -190,7 +190,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
         ...watches.nearlyFull(),
         ...relayed.nearlyFull(),
       ]);
-      driver.outerWarnings = () => standbyWarnings(roles.list());
+      driver.outerProblems = () => standbyProblems(roles.list());
       metrics.follow(driver);
       return driver;
     };
@@ -231,6 +231,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       shares.push(...site.shares);
       return site;
     };
+    const warnings = (): string[] =>
+      gate.driver?.status().problems.map((one) => problemText(one, gate.view?.members)) ?? [];
     const http = new HttpListener(guard, {
       console: openConsole,
       signpost,
@@ -238,7 +240,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
         obstacles: gate.obstacle === '' ? [] : [gate.obstacle],
         limits: [
           ...roleLines(roles.list()),
-          ...(seesAll && gate.obstacle === '' ? (gate.driver?.status().warnings ?? []) : []),
+          ...(seesAll && gate.obstacle === '' ? warnings() : []),
         ],
       }),
       metrics: async () => metrics.text(),

@@ -26,7 +26,7 @@ export class ViewEvents {
   /** Servers that are down because they were stopped cleanly. */
   private readonly stopped = new Set<Ordinal>();
 
-  /** `isFault`: see `ViewLeader.isFault`. */
+  /** `isFault`: see `RecentEpochs.isFault`. */
   count(before: View, view: View, isFault: boolean): void {
     for (const server of view.members.keys()) {
       if (isUp(view, server)) this.stopped.delete(server);
@@ -55,7 +55,7 @@ export class LeaderMetrics {
     let before = driver.view;
     driver.watch(() => {
       const { view, machine } = driver;
-      this.events.count(before, view, machine.isFault(view.epoch));
+      this.events.count(before, view, machine.epochs.isFault(view.epoch));
       before = view;
     });
   }
@@ -163,7 +163,7 @@ function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View):
     '1 if the disk of the server fills much sooner than the others',
     byServer(({ member }) => status!.space.fillingEarly.includes(member.ordinal)),
   );
-  page.gauge('kvs_warnings', 'Warnings of kvs-client status', status && status.warnings.length);
+  page.gauge('kvs_warnings', 'Warnings of kvs-client status', status && status.problems.length);
   page.gauge(
     'kvs_backup_age_seconds',
     'Time since the snapshot of the last successful backup; no series before the first one',

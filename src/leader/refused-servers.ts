@@ -1,3 +1,4 @@
+import type { Problem } from '../core/reports/problem.js';
 import type { Registrant } from '../core/view-leader/registration.js';
 
 /** A refused server that does not retry is forgotten after this time, ms. */
@@ -29,12 +30,10 @@ export class RefusedServers {
     this.byId.delete(id);
   }
 
-  /** Returns one sentence for each refused server. */
-  warnings(now: number): string[] {
+  problems(now: number): Problem[] {
     return Array.from(this.byId.values()).flatMap(({ atMs, address, why }) => {
-      if (now - atMs > KEPT_MS) return [];
-      const seconds = Math.round((now - atMs) / 1000);
-      return [`the server at ${address} was refused ${seconds} s ago: ${why}`];
+      const agoMs = Math.round(now - atMs);
+      return agoMs > KEPT_MS ? [] : { kind: 'server-refused', name: address, agoMs, why };
     });
   }
 }

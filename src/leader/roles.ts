@@ -1,3 +1,4 @@
+import type { Problem } from '../core/reports/problem.js';
 import { isLive } from '../transport/discovery/liveness.js';
 import type { ListLeadersRequest, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
 
@@ -18,15 +19,11 @@ export const ALONE: Roles = {
   onProbe: () => undefined,
 };
 
-/** Returns the warning of the active view leader if no standby could take over. */
-export function standbyWarnings({ leaders, store }: LeaderList): string[] {
+/** Returns the problem of the active view leader if no standby could take over. */
+export function standbyProblems({ leaders, store }: LeaderList): Problem[] {
   const standbys = leaders.filter(({ role }) => role !== 'active');
   if (store?.shared !== true || standbys.some(isLive)) return [];
-  const addresses = standbys.map(({ address }) => address).join(', ');
-  return [
-    `no standby view leader is live${addresses === '' ? '' : ` (silent: ${addresses})`}, so none ` +
-      'can take over; start one on another machine, with the same --view-store',
-  ];
+  return [{ kind: 'no-standby', addresses: standbys.map(({ address }) => address) }];
 }
 
 /** Returns the lines of `/readyz` that name the role; none if the store is not shared. */

@@ -32,6 +32,7 @@ import type { LeaderReply } from '../core/view-leader/view-leader.js';
 import type { ViewUpdate } from '../core/protocol/messages.js';
 import { seesAll } from '../core/view/access.js';
 import { protocolOf } from '../core/view/view.js';
+import { factsToWire } from '../wire/convert-report.js';
 import { HIDDEN_REASON } from '../core/view/visibility.js';
 import type { Mode } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
@@ -167,7 +168,7 @@ export function leaderService(
         done(null, { ...told, preview: undefined });
         return;
       }
-      answerPreview(driver.machine.previewSettings(given), done, (preview) => ({
+      answerPreview(driver.machine.clusterSettings.preview(given), done, (preview) => ({
         ...told,
         preview,
       }));
@@ -187,7 +188,7 @@ export function leaderService(
       const { servers, dryRun } = request;
       if (dryRun) {
         answerPreview(
-          driver.machine.preview({ added: 0, without: [], only: servers }),
+          driver.machine.operator.preview({ added: 0, without: [], only: servers }),
           done,
           (preview) => ({ epoch: driver.view.epoch, replicas: 0, preview }),
         );
@@ -253,20 +254,24 @@ export function leaderService(
     previewPlacement: whenReady((driver, call, done) => {
       const { added, without } = call.request;
       answerPreview(
-        driver.machine.preview({ added, without, only: null }),
+        driver.machine.operator.preview({ added, without, only: null }),
         done,
         (preview) => preview,
       );
     }),
     listEpochs: whenReady((driver, call, done) => {
-      const epochs = driver.epochs.after(call.request.after);
-      if (seesAll(driver.view.users, ownerOf(senderOf(call)))) done(null, { epochs });
-      else done(null, { epochs: epochs.map((one) => ({ ...one, reason: HIDDEN_REASON })) });
+      const { machine, view } = driver;
+      const isHidden = !seesAll(view.users, ownerOf(senderOf(call)));
+      const epochs = machine.epochs.between(call.request.after, view.epoch).map((one) => {
+        if (isHidden) return { ...one, reason: HIDDEN_REASON, events: [] };
+        return { ...one, events: one.events.map(factsToWire) };
+      });
+      done(null, { epochs });
     }),
     getStatus: whenReady((driver, call, done) => {
       const list = roles.list();
-      const upgrade = driver.machine.upgrade(list.leaders);
-      const whole = { ...statusToWire(driver.status(), list), upgrade };
+      const upgrade = driver.machine.upgrade.status(list.leaders);
+      const whole = { ...statusToWire(driver.status(), driver.machine, list), upgrade };
       done(null, statusFor(whole, driver.view, ownerOf(senderOf(call))));
     }),
   };
@@ -303,7 +308,7 @@ async function remove(
     return;
   }
   answerPreview(
-    driver.machine.preview({ added: 0, without: [id], only: null }),
+    driver.machine.operator.preview({ added: 0, without: [id], only: null }),
     done,
     (preview) => ({
       ...answer,

@@ -5,11 +5,8 @@ import { MemberState, type View } from '../core/view/view.js';
 import type { MemberStatus } from '../core/view-leader/status/status.js';
 import type { ViewLeader } from '../core/view-leader/view-leader.js';
 import type { PreviewAnswer } from '../core/view-leader/rebalance/preview.js';
-import {
-  type ShardAnswer,
-  shardMembers,
-  type ShardCommands,
-} from '../core/view-leader/commands/shard-commands.js';
+import { shardMembers } from '../core/view-leader/rebalance/shard-assignment.js';
+import type { ShardAnswer, ShardCommands } from '../core/view-leader/commands/shard-commands.js';
 import { preconditionError } from '../transport/grpc-errors.js';
 import { memberToWire } from '../wire/convert-view.js';
 import type {
@@ -44,7 +41,7 @@ export function shardService(
       if (!dryRun) {
         return change(driver, done, (shards) => shards.reshard(count));
       }
-      answerPreview(driver.machine.previewReshard(count), done, (preview) => ({
+      answerPreview(driver.machine.shards.preview(count), done, (preview) => ({
         epoch: driver.view.epoch,
         preview,
       }));
@@ -74,7 +71,7 @@ export function answerPreview<Response>(
 export function shardsOf(
   view: View,
   statuses: readonly MemberStatus[],
-  leader: Pick<ViewLeader, 'recordsIn'>,
+  leader: Pick<ViewLeader, 'census'>,
 ): ListShardsResponse {
   const held = new Map(statuses.map((status) => [status.member.ordinal, status]));
   const lists = shardMembers(view.members.values(), view.parameters.shardCount);
@@ -82,7 +79,7 @@ export function shardsOf(
     const own = view.rows.flatMap(({ replicas }, bucket) => {
       return shardOfBucket(view, bucket) === at + 1 ? { bucket, replicas } : [];
     });
-    const counts = own.flatMap(({ bucket }) => leader.recordsIn(bucket) ?? []);
+    const counts = own.flatMap(({ bucket }) => leader.census.get(bucket)?.records ?? []);
     const members = list.map((member) => {
       const { ordinal, id, address } = member;
       const { isSilent = true, records = 0, buckets = 0 } = held.get(ordinal) ?? {};

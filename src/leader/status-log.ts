@@ -1,11 +1,11 @@
 import type { Logger } from '../runtime/logger.js';
-import { ProblemList, type Symptom } from '../runtime/logged-problem.js';
+import { ProblemList, symptomOf } from '../runtime/logged-problem.js';
 import type { LeaderDriver } from './driver.js';
 
 const LOOK_MS = 1000;
 /** An outage is logged when it has outlasted a failover, ms. */
 const OUTAGE_MS = 3000;
-/** A warning of `status` is logged when it has outlasted a start or a restart, ms. */
+/** A problem of `status` is logged when it has outlasted a start or a restart, ms. */
 const WARNING_MS = 30_000;
 
 /**
@@ -32,26 +32,23 @@ export class StatusLog {
       this.tenure = { driver, problems: new ProblemList(this.log), hasServed: false };
     }
     const { tenure } = this;
-    const { brake, unavailable, underReplicated, warnings } = driver.status();
-    const { rows } = driver.view;
+    const { unavailable, underReplicated, problems } = driver.status();
+    const { rows, members } = driver.view;
     const closed = rows.filter(({ replicas, floor }) => replicas.length < floor).length;
     tenure.hasServed ||= rows.length > 0 && unavailable + closed === 0;
     const outageMs = tenure.hasServed ? OUTAGE_MS : WARNING_MS;
-    const symptoms = warnings.map((text): Symptom => {
-      if (text === brake) return ['error', text, OUTAGE_MS];
-      const isOutage = text.startsWith(`${closed} buckets take no writes`);
-      return isOutage ? ['error', text, outageMs] : ['warn', text, WARNING_MS];
+    const symptoms = problems.map((one) => {
+      if (one.kind === 'mass-failure') return symptomOf(one, members, 'error', OUTAGE_MS);
+      const isOutage = one.kind === 'buckets-read-only' && one.buckets === closed;
+      return symptomOf(one, members, isOutage ? 'error' : 'warn', isOutage ? outageMs : WARNING_MS);
     });
     if (unavailable > 0) {
-      const why = 'no replica serves them; `kvs-client status` names the servers to start';
-      symptoms.push([
-        'error',
-        `the keys of ${unavailable} buckets are unavailable: ${why}`,
-        outageMs,
-      ]);
+      const problem = { kind: 'buckets-unavailable', buckets: unavailable } as const;
+      symptoms.push(symptomOf(problem, members, 'error', outageMs));
     }
     if (underReplicated > 0) {
-      symptoms.push(['info', `${underReplicated} buckets have fewer replicas in sync than wanted`]);
+      const problem = { kind: 'buckets-under-replicated', buckets: underReplicated } as const;
+      symptoms.push(symptomOf(problem, members, 'info'));
     }
     tenure.problems.update(symptoms);
   }

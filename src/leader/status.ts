@@ -1,23 +1,41 @@
+import { problemText, sentenceOf } from '../core/reports/problem-texts.js';
 import { seesAll, seesSize } from '../core/view/access.js';
 import { liveNamespaces } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
 import { HIDDEN_REASON, withoutLaunch } from '../core/view/visibility.js';
-import type { LeaderStatus } from '../core/view-leader/view-leader.js';
+import type { LeaderStatus, ViewLeader } from '../core/view-leader/view-leader.js';
+import { factsToWire, problemToWire } from '../wire/convert-report.js';
 import { memberToWire } from '../wire/convert-view.js';
-import { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
+import { GetStatusResponse, type Problem } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderList } from './roles.js';
 
-export function statusToWire(whole: LeaderStatus, roles: LeaderList): GetStatusResponse {
+export function statusToWire(whole: LeaderStatus, leader: ViewLeader, roles: LeaderList): GetStatusResponse {
   const { space: _, ...status } = whole;
+  const { view, epochs } = leader;
+  const problems = status.problems.map((problem) => problemToWire(problem, view.members));
+  const { waitsFor } = status.viewChange;
   return {
     ...status,
     members: status.members.map((row) => {
-      return { ...row, member: memberToWire(row.member), disk: row.disk ?? undefined };
+      const drainWaitsFor = problemText(row.drainWaitsFor);
+      return {
+        ...row,
+        member: memberToWire(row.member),
+        disk: row.disk ?? undefined,
+        drainWaitsFor,
+      };
     }),
-    viewChange: { ...status.viewChange },
-    warnings: [...status.warnings],
+    viewChange: {
+      ...status.viewChange,
+      waitsFor: problemText(waitsFor, view.members),
+      obstacle: waitsFor ? factsToWire(waitsFor) : undefined,
+    },
+    problems,
+    warnings: problems.map(sentenceOf),
+    events: epochs.eventsOf(status.epoch).map(factsToWire),
+    brake: problemText(status.problems.find(({ kind }) => kind === 'mass-failure') ?? null),
     copies: [...status.copies],
-    risk: status.risk || undefined,
+    risk: problemText(status.risk) || undefined,
     leaders: roles.leaders,
     store: roles.store,
     namespaces: [...status.namespaces],
@@ -64,9 +82,10 @@ export function statusFor(status: GetStatusResponse, view: View, user: string): 
   const own = liveNamespaces(view).filter(({ number }) => seesSize(view.users, user, number));
   const names = new Set(own.map(({ name }) => name));
   const namespaces = status.namespaces.filter(({ name }) => names.has(name));
-  const isOwn = (warning: string): boolean =>
-    warning.startsWith(`user ${user} uses `) ||
-    names.has(/^namespace (\S+) is (?:nearly )?full /.exec(warning)?.[1] ?? '');
+  const isOwn = ({ facts }: Problem): boolean =>
+    (facts?.kind === 'shared-resource' && facts.names['user'] === user) ||
+    (facts?.kind === 'quota' && names.has(facts.names['namespace']!));
+  const problems = status.problems.filter(isOwn);
   const { members, viewChange } = status;
   return GetStatusResponse.create({
     ...pick(status, SHOWN.cluster),
@@ -79,7 +98,8 @@ export function statusFor(status: GetStatusResponse, view: View, user: string): 
     viewChange: viewChange && { ...pick(viewChange, SHOWN.change), secondsLeft: -1 },
     namespaces,
     records: namespaces.reduce((sum, { records }) => sum + records, 0),
-    warnings: status.warnings.filter(isOwn),
+    problems,
+    warnings: problems.map(sentenceOf),
   });
 }
 

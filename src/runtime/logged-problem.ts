@@ -1,4 +1,6 @@
-import { getOrAdd } from '../core/common/get-or-add.js';
+import { explain, sentenceOf } from '../core/reports/problem-texts.js';
+import { causeOf, identityOf, type Problem } from '../core/reports/problem.js';
+import type { Members } from '../core/reports/words.js';
 import { clock } from './clock.js';
 import { type Logger, shownWith } from './logger.js';
 
@@ -11,8 +13,6 @@ const REMIND_MS = 600_000;
 const MOST_CAUSES = 8;
 /** A problem that began this shortly before the end of another one may have taken its place, ms. */
 const SUCCESSOR_MS = 2500;
-/** Counts, sizes and times. The numbers of servers and buckets are names instead. */
-const FIGURES = /(?<!(?:servers?|bucket) )(?<![\w.:-])\d[\d.]*(?: (?:[KMGT]i)?B)?\b/g;
 
 /** Number of the last problem that this process has logged. */
 let problems = 0;
@@ -24,7 +24,7 @@ let problems = 0;
 export class LoggedProblem {
   private sinceMs: number | null = null;
   /** The last line, with the highest level so far; null if none was logged. */
-  private logged: { number: number; level: Level; text: string; atMs: number } | null = null;
+  private logged: { number: number; level: Level; summary: string; atMs: number } | null = null;
   private readonly causes = new Set<string>();
 
   constructor(private readonly log: Logger) {}
@@ -39,8 +39,11 @@ export class LoggedProblem {
     return this.sinceMs ?? Infinity;
   }
 
-  /** Call repeatedly while it lasts. This call logs nothing until it has lasted for `afterMs`. */
-  report(level: Level, text: string, afterMs = 0): void {
+  /**
+   * Call repeatedly while it lasts. This call logs nothing until it has lasted for `afterMs`, or if
+   * `cause` was logged. The line of its end quotes `summary`.
+   */
+  report(level: Level, text: string, afterMs = 0, { summary = text, cause = text } = {}): void {
     const now = clock.now();
     this.sinceMs ??= now;
     if (now - this.sinceMs < afterMs) return;
@@ -48,11 +51,10 @@ export class LoggedProblem {
     const rise = logged === null ? 1 : LEVELS.indexOf(level) - LEVELS.indexOf(logged.level);
     if (rise < 0) return;
     if (rise > 0 || (level === 'error' && now - logged!.atMs >= REMIND_MS)) causes.clear();
-    const cause = text.replace(FIGURES, '');
     if (causes.has(cause) || causes.size >= MOST_CAUSES) return;
     causes.add(cause);
     const number = logged?.number ?? (problems += 1);
-    this.logged = { number, level, text, atMs: now };
+    this.logged = { number, level, summary, atMs: now };
     const seconds = Math.floor((now - this.sinceMs) / 1000);
     this.log[level]({ problem: number, ...(seconds > 0 && { seconds }) }, text);
   }
@@ -73,15 +75,24 @@ export class LoggedProblem {
     this.causes.clear();
     if (logged === null) return;
     const seconds = Math.round((clock.now() - sinceMs!) / 1000);
-    const line = lineOf(headOf(logged.text));
+    const line = lineOf(logged.summary);
     shownWith(this.log, logged.level).info({ problem: logged.number, seconds }, line);
   }
 }
 
-/** The arguments of `LoggedProblem.report`. */
-export type Symptom = readonly [level: Level, text: string, afterMs?: number];
+/** The arguments of `LoggedProblem.report`. Symptoms with the same `key` are one problem. */
+export interface Symptom extends Readonly<Record<'key' | 'text' | 'summary' | 'cause', string>> {
+  readonly level: Level;
+  readonly afterMs: number;
+}
 
-/** The problems that a periodic check finds. Texts with the same beginning are one problem. */
+export function symptomOf(problem: Problem, members: Members, level: Level, afterMs = 0): Symptom {
+  const words = explain(problem, members);
+  const [key, cause] = [identityOf(problem), causeOf(problem)];
+  return { key, cause, level, afterMs, summary: words.summary, text: sentenceOf(words) };
+}
+
+/** The problems that a periodic check finds. */
 export class ProblemList {
   private readonly all = new Map<string, LoggedProblem>();
 
@@ -89,10 +100,10 @@ export class ProblemList {
 
   /** Takes all present symptoms. Problems without one are resolved, or superseded by a new one. */
   update(symptoms: readonly Symptom[]): void {
-    const keys = symptoms.map(([, text]) => headOf(text).replace(FIGURES, ''));
+    const keys = symptoms.map(({ key }) => key);
     const now = clock.now();
     const beganMs = (at: number): number => this.all.get(keys[at]!)?.beganMs ?? now;
-    const recent = symptoms.flatMap(([level], at) => {
+    const recent = symptoms.flatMap(({ level }, at) => {
       return level !== 'info' && now - beganMs(at) < SUCCESSOR_MS ? at : [];
     });
     // A problem that takes the place of a logged one does not wait, or all would seem healthy.
@@ -107,14 +118,9 @@ export class ProblemList {
       else problem.resolve();
       this.all.delete(key);
     }
-    for (const [at, [level, text, afterMs]] of symptoms.entries()) {
-      const problem = getOrAdd(this.all, keys[at]!, () => new LoggedProblem(this.log));
-      problem.report(level, text, urgent.has(at) ? 0 : afterMs);
+    for (const [at, { key, level, text, afterMs, ...rest }] of symptoms.entries()) {
+      const problem = this.all.getOrInsertComputed(key, () => new LoggedProblem(this.log));
+      problem.report(level, text, urgent.has(at) ? 0 : afterMs, rest);
     }
   }
-}
-
-/** Returns what is wrong, without the causes and remedies that follow. */
-function headOf(text: string): string {
-  return text.split(/[:;] /, 1)[0]!;
 }

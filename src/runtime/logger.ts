@@ -1,8 +1,5 @@
 import type { Logger } from 'pino';
 
-import { withAddresses } from '../core/view/server-addresses.js';
-import type { View } from '../core/view/view.js';
-
 export type { Logger } from 'pino';
 
 export const LOG_LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'silent'] as const;
@@ -23,17 +20,14 @@ interface Fold {
   timer: NodeJS.Timeout;
 }
 
-/** Adds addresses to the lines of a logger, folds repeats, and writes the rest. */
+/** Folds the repeated lines of a logger, and writes the rest. */
 export class LineWriter {
-  view: () => Pick<View, 'members'> | null = () => null;
   private readonly folds = new Map<string, Fold>();
 
   constructor(private readonly output: (line: LogLine) => void) {}
 
   write(json: string): void {
-    const { fold: kind, ...fields } = JSON.parse(json) as LogLine;
-    const members = this.view()?.members ?? new Map();
-    const line = { ...fields, msg: withAddresses(String(fields['msg']), members) };
+    const { fold: kind, ...line } = JSON.parse(json) as LogLine;
     const key = typeof kind === 'string' ? kind : JSON.stringify({ ...line, time: undefined });
     const fold = this.folds.get(key);
     if (fold !== undefined) {
@@ -75,12 +69,6 @@ export const SILENT = {
   level: 'silent',
   isLevelEnabled: () => false,
 } as unknown as Logger;
-
-/** From now on, each server that a line names gets its address from this view. */
-export function useAddresses(log: Logger, view: LineWriter['view']): void {
-  const writer = writers.get(log);
-  if (writer !== undefined) writer.view = view;
-}
 
 /** Writes the counts of folded lines. Call before the last line of the process. */
 export function flushFolded(log: Logger): void {

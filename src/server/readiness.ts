@@ -6,17 +6,18 @@ import {
   silenceOf,
   StartGate,
 } from '../core/server/readiness.js';
-import { describeStall } from '../core/protocol/commit-stall.js';
+import { problemText } from '../core/reports/problem-texts.js';
 import type { Readiness } from '../transport/http-listener.js';
 import type { Logger } from '../runtime/logger.js';
-import { ProblemList, type Symptom } from '../runtime/logged-problem.js';
+import { ProblemList, type Symptom, symptomOf } from '../runtime/logged-problem.js';
 import { type Driver, monotonicMs } from './driver.js';
 
 /** A disk is stuck if it has not finished a write for this time. */
 const STUCK_MS = 3000;
-const BEHIND = 'this server accepts few operations until its disk has caught up with the writes';
 /** What every restart or failover causes is logged only when it lasts for this time. */
 const GRACE_MS = 10_000;
+
+type Obstacle = [key: string, level: Symptom['level'], reason: string, afterMs?: number];
 
 /**
  * Decides if clients should use this server: docs/monitoring.md, "Readiness". It is not ready if
@@ -37,46 +38,48 @@ export class ServerReadiness {
     this.problems = new ProblemList(log);
   }
 
-  look(): Readiness {
-    const { driver } = this;
+  /** `seesAll`: the caller may learn the addresses of servers. */
+  look(seesAll = false): Readiness {
+    const { machine, isBehind } = this.driver;
+    const { self: server, stalls, view } = machine;
+    const limits = [...serviceOf(machine, monotonicMs()).limits];
+    if (stalls.present !== null) {
+      const { buckets: ids, awaited: servers, ms: stalledMs } = stalls.present;
+      limits.push({ kind: 'commits-stalled', server, ids, servers, stalledMs });
+    }
+    if (isBehind) limits.push({ kind: 'disk-behind' });
+    const symptoms = limits.map((one) => {
+      return symptomOf(one, view.members, one.kind === 'disk-behind' ? 'warn' : 'error', GRACE_MS);
+    });
+    const why = this.leaderProblem();
+    if (why !== '')
+      limits.push({ kind: 'leader-unheard', why }, ...silenceOf(machine, monotonicMs()));
     const obstacles = this.obstacles();
-    const limits = [...serviceOf(driver.machine, monotonicMs()).limits];
-    const { self, stalls } = driver.machine;
-    if (stalls.present !== null) limits.push(describeStall(self, stalls.present));
-    const symptoms = limits.map((text): Symptom => ['error', text, GRACE_MS]);
-    if (driver.isBehind) {
-      limits.push(BEHIND);
-      symptoms.push(['warn', BEHIND, GRACE_MS]);
-    }
-    const problem = this.leaderProblem();
-    if (problem !== '') {
-      limits.push(
-        `the view leader does not answer (${problem}): ` +
-          'no other server can take over if this one fails',
-      );
-      const silence = silenceOf(driver.machine, monotonicMs());
-      if (silence !== '') limits.push(silence);
-    }
-    for (const [level, why, afterMs = 0] of obstacles) {
-      symptoms.push([level, `not ready, because ${why}`, afterMs]);
+    for (const [key, level, reason, afterMs = 0] of obstacles) {
+      const text = `not ready, because ${reason}`;
+      symptoms.push({ key, cause: key, level, afterMs, text, summary: text });
     }
     this.problems.update(symptoms);
-    return { obstacles: obstacles.map(([, why]) => why), limits };
+    return {
+      obstacles: obstacles.map(([, , reason]) => reason),
+      limits: limits.map((one) => problemText(one, seesAll ? view.members : undefined)),
+    };
   }
 
   /** Returns why this server is not ready, with the level and the delay of the log line. */
-  private obstacles(): Symptom[] {
+  private obstacles(): Obstacle[] {
     const { machine, stuckMs } = this.driver;
-    const seconds = Math.round(stuckMs / 1000);
-    const mostMs = STUCK_MS + machine.settings.heartbeatIntervalMs;
-    const all: Symptom[] = [
-      ['error', stuckMs < mostMs ? '' : `its disk has not finished a write for ${seconds} s`],
+    const isStuck = stuckMs >= STUCK_MS + machine.settings.heartbeatIntervalMs;
+    const stuck = `its disk has not finished a write for ${Math.round(stuckMs / 1000)} s`;
+    const hasLeader = this.leaderProblem() === '';
+    const all: Obstacle[] = [
+      ['disk', 'error', isStuck ? stuck : ''],
       // A server that stopped cleanly is down in the view with which it starts again.
-      ['warn', exclusionOf(machine), GRACE_MS],
-      ['info', this.gate.obstacle(machine)],
-      ['info', repairOf(machine)],
-      ['warn', this.links.obstacle(machine, monotonicMs(), this.leaderProblem() === '')],
+      ['down', 'warn', exclusionOf(machine), GRACE_MS],
+      ['start', 'info', this.gate.obstacle(machine)],
+      ['repair', 'info', repairOf(machine)],
+      ['link', 'warn', this.links.obstacle(machine, monotonicMs(), hasLeader)],
     ];
-    return all.filter(([, why]) => why !== '');
+    return all.filter(([, , reason]) => reason !== '');
   }
 }

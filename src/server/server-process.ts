@@ -6,7 +6,6 @@ import { boundsFor } from '../core/common/shares.js';
 import type { Ordinal } from '../core/common/ids.js';
 import { Shares } from '../core/common/shares.js';
 import type { Launch } from '../core/view/launch.js';
-import { withAddresses } from '../core/view/server-addresses.js';
 import { protocolOf, type View } from '../core/view/view.js';
 import { DEFAULT_SERVER_SETTINGS } from '../core/protocol/server-context.js';
 import type { Alarm } from '../core/protocol/outbox.js';
@@ -17,7 +16,7 @@ import { isLoopback, parseAddress } from '../transport/address.js';
 import { type Handler, senderOf } from '../transport/grpc/method.js';
 import { HttpListener, type HttpPages, type Readiness } from '../transport/http-listener.js';
 import { servePeer } from '../transport/streams/peer-link.js';
-import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
+import { type Logger, shownWith } from '../runtime/logger.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
 import { KEY_VALUE_METHODS, PEER_METHODS, type PeerHandlers } from '../transport/methods.js';
 import { DUPLICATE } from '../core/view-leader/registration.js';
@@ -155,7 +154,6 @@ export class ServerProcess {
     this.audit = auditLogOf(options, log);
     this.fullDisk = new LoggedProblem(log);
     const view = (): View | null => this.inbound.view ?? this.storage.view;
-    useAddresses(log, view);
     this.guard = guardOf(
       options,
       () => view()?.users ?? new Map(),
@@ -190,13 +188,8 @@ export class ServerProcess {
 
   async start(): Promise<{ listen: string; http: string; id: string }> {
     const { storage, options, own, signpost } = this;
-    const readiness = (seesAll: boolean): Readiness => {
-      const { obstacles, limits } = this.look();
-      const members = (seesAll && this.driver?.machine.view.members) || new Map();
-      return { obstacles, limits: limits.map((text) => withAddresses(text, members)) };
-    };
     this.http = new HttpListener(this.guard, {
-      readiness,
+      readiness: (seesAll) => this.look(seesAll),
       metrics: async () => serverMetrics(this.state),
       console: options.console,
       signpost,
@@ -235,9 +228,9 @@ export class ServerProcess {
   }
 
   /** Returns whether clients should use this server. */
-  private look(): Readiness {
+  private look(seesAll = false): Readiness {
     const { readiness, serving, link } = this;
-    if (serving && readiness !== null) return readiness.look();
+    if (serving && readiness !== null) return readiness.look(seesAll);
     const waits = `it waits for the view leader at ${this.leaders.join(', ')}: ${link?.problem}`;
     const starts = link === null ? 'it is starting, and replaying its log' : waits;
     return { obstacles: [this.isStopping ? 'it is stopping' : starts], limits: [] };

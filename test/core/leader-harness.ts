@@ -158,7 +158,7 @@ export class LeaderHarness implements LeaderOutbox {
       epoch: 0,
       ...more,
     };
-    const answer = this.leader.register(request, null, this.now);
+    const answer = this.leader.registrar.register(request, null, this.now);
     if (answer.ok) this.alive.set(answer.ordinal, request.incarnation);
     this.leader.flush(this.now, this.now, this);
     return answer;
@@ -232,7 +232,7 @@ export class LeaderHarness implements LeaderOutbox {
     this.now += 1;
     this.alive.delete(server);
     this.refusing.add(server);
-    this.leader.onStreamEnded(server, this.now);
+    this.leader.liveness.onStreamEnded(server, this.now);
     this.leader.flush(this.now, this.now, this);
   }
 

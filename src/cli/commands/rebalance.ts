@@ -1,3 +1,5 @@
+import { reportedIn } from '../../client/health.js';
+import { escapeLine } from '../../runtime/escapes.js';
 import { type Command, Option } from 'commander';
 
 import {
@@ -161,7 +163,7 @@ function rebalanceScreen(
       ? 'as fast as the load allows'
       : `${size(change.rateBytes)} per second each`;
   const isBlocked = change.phase === 'blocked';
-  const warnings = change.waitsFor === '' ? [] : answer.warnings.flatMap(warningLines);
+  const warnings = change.waitsFor === '' ? [] : reportedIn(answer).flatMap(warningLines);
   const left =
     change.phase === 'idle' || isBlocked ? '' : eta === null ? 'unknown' : `${eta.toFixed(0)} s`;
   const lines = [
@@ -255,9 +257,7 @@ export async function showPreview(
   const ids = new Map(members.map(({ member }) => [member?.ordinal, member?.id]));
   const nameOf = (ordinal: number): string => `${ids.has(ordinal) ? '' : 'new '}server ${ordinal}`;
   const { output } = session;
-  const warnings = (answer.shortage === '' ? [] : warningLines(answer.shortage)).map(
-    ([name = '', text]) => `${name.padEnd(9)} ${text}`,
-  );
+  const warnings = answer.shortage === '' ? [] : [`warning   ${escapeLine(answer.shortage)}`];
   await output.result(
     { ...more, ...previewFields(answer, (ordinal) => ids.get(ordinal)) },
     [...lines, previewScreen(output, answer, nameOf), ...warnings].join('\n'),

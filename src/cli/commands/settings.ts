@@ -1,6 +1,9 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 
-import { type SettingsChange, slowAfterText } from '../../core/view-leader/commands/cluster-settings.js';
+import {
+  type SettingsChange,
+  slowAfterText,
+} from '../../core/view-leader/commands/cluster-settings.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { ViewParameters } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';

@@ -12,7 +12,9 @@ import {
   missesWrites,
   servesAll,
   statusFrom,
-  warningsOf,
+  problemOf,
+  problemsOf,
+  factsOf,
   withoutReads,
 } from '../../client/health.js';
 import type { Trial } from '../../client/trial.js';
@@ -42,7 +44,13 @@ export async function showStatus(session: Session): Promise<void> {
   const isServing = servesAll(findings);
   if (!isServing || missesWrites(findings)) session.exitCode = Exit.Unavailable;
   const change = answer.viewChange;
-  const warnings = warningsOf(findings).map((warning) => session.advice(warning));
+  const problems = problemsOf(findings)
+    .map(problemOf)
+    .map((one) => ({
+      ...one,
+      remedies: one.remedies.map((words) => session.remedy(words)),
+      text: session.advice(one.text),
+    }));
   const backupAgeMs = Math.max(0, Date.now() - answer.backupMs);
   await session.output.result(
     {
@@ -52,6 +60,7 @@ export async function showStatus(session: Session): Promise<void> {
       last_known_view: leaderProblem !== '',
       epoch: answer.epoch,
       reason: answer.reason,
+      events: answer.events.map(factsOf),
       servers: up + down,
       servers_up: isFromOldView ? null : up,
       servers_down: isFromOldView ? null : down,
@@ -75,9 +84,10 @@ export async function showStatus(session: Session): Promise<void> {
       store: storeFields(answer.store),
       upgrade: upgradeFields(answer.upgrade),
       brake: answer.brake,
-      warnings,
+      problems,
+      warnings: problems.map(({ text }) => text),
     },
-    screen(session, findings, warnings),
+    screen(session, findings),
     (text) => withColors(session.output, findings, text),
   );
 }
@@ -158,7 +168,7 @@ function withColors({ colors }: Output, findings: Observed, text: string): strin
   return text.replace(/(?<=^health +)\S.*/m, (health) => color(health));
 }
 
-function screen(session: Session, findings: Observed, warnings: readonly string[]): string {
+function screen(session: Session, findings: Observed): string {
   const { answer, trial, up, down, isFromOldView } = findings;
   const isLastKnown = findings.leaderProblem !== '';
   const unavailable = withoutReads(findings);
@@ -187,7 +197,9 @@ function screen(session: Session, findings: Observed, warnings: readonly string[
     ['records', isLastKnown ? 'not known' : countText(answer.records, uncounted) + whose],
     ['last backup', answer.backupMs > 0 ? agoText(Date.now() - answer.backupMs) : 'none'],
     ['view change', change === undefined ? 'not known' : session.advice(changeLine(change))],
-    ...warnings.flatMap(warningLines),
+    ...problemsOf(findings)
+      .flatMap(warningLines)
+      .map(([name = '', text = '']) => [name, session.advice(text)]),
   ];
   return lines.map(([name = '', text = '']) => `${name.padEnd(12)} ${text}`).join('\n');
 }

@@ -393,8 +393,36 @@ export interface ClusterStatus {
     readonly replicasPlanned: number;
     readonly replicasMoved: number;
   } | null;
-  /** What needs the attention of an operator, one sentence each. */
+  /** Why the present configuration was made. Empty until a new view leader has changed it. */
+  readonly events: readonly ReportedFacts[];
+  /** What needs the attention of an operator. */
+  readonly problems: readonly ClusterProblem[];
+  /** The `text` of each problem. */
   readonly warnings: readonly string[];
+}
+
+/** A problem or an event of the cluster. Later releases may add kinds and figures. */
+export interface ReportedFacts {
+  /** Such as `server-missing` or `quota`. Programs should decide by this, and not by words. */
+  readonly kind: string;
+  /** Ordinals of the servers that it concerns. */
+  readonly servers: readonly number[];
+  /** The namespace that it concerns, if any. */
+  readonly namespace: string | null;
+  /** The user that it concerns, if any. */
+  readonly user: string | null;
+  /** Counts, sizes and times, such as `buckets`, `bytes` and `silentMs`. */
+  readonly figures: Readonly<Record<string, number>>;
+}
+
+/** Something that needs the attention of an operator. */
+export interface ClusterProblem extends ReportedFacts {
+  /** `critical` if keys cannot be used, lack writes, or would not fail over. */
+  readonly severity: 'critical' | 'warning';
+  /** The commands that `text` advises, as argument lists. Some give up data, so read it first. */
+  readonly remedies: readonly (readonly string[])[];
+  /** The problem in one sentence, which may change in any release. */
+  readonly text: string;
 }
 
 /** A server as the view leader sees it. */

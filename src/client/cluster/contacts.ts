@@ -1,3 +1,4 @@
+import { type CallError, NO_ANSWER } from '../../transport/grpc/call-error.js';
 import { Code } from '../../core/common/codes.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { LeaderFinder } from '../../transport/discovery/leader-finder.js';
@@ -25,9 +26,11 @@ export class Contacts {
     return [...this.leaders, ...this.gateways];
   }
 
-  /** Records why a call to the address failed. */
-  note(address: string, details: string): Cause {
-    const cause = causeOf(details, this.finder.nameOf(address), this.hasTls);
+  /** Records why a call to the address failed. Without `error`, it got no answer. */
+  note(address: string, error?: CallError): Cause {
+    const { reason = NO_ANSWER, refusal } = error ?? {};
+    const isRelayed = refusal === 'UNAVAILABLE' || refusal === 'OUTCOME_UNKNOWN';
+    const cause = causeOf(reason, this.finder.nameOf(address), this.hasTls, isRelayed);
     this.problems.set(address, cause);
     return cause;
   }
@@ -39,7 +42,7 @@ export class Contacts {
   ): KvsError {
     const causes: Cause[] = [];
     for (const address of addresses.length > 0 ? addresses : this.relays) {
-      const problem = this.problems.get(address) ?? this.note(address, 'no answer');
+      const problem = this.problems.get(address) ?? this.note(address);
       if (problem instanceof KvsError) return problem;
       causes.push(problem);
     }

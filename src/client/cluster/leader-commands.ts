@@ -110,7 +110,7 @@ export class LeaderCommands {
       if (answer.status === STATUS.INVALID_ARGUMENT) {
         throw KvsError.ofCode(Code.Invalid, answer.reason);
       }
-      const cause = this.contacts.note(address, answer.reason);
+      const cause = this.contacts.note(address, answer);
       if (!isRead && answer.mayHaveEffect) throw unanswered(cause);
       const isRefused = answer.status === STATUS.RESOURCE_EXHAUSTED;
       asked = [address];
@@ -157,9 +157,8 @@ export class LeaderCommands {
     for (const { address, answer, failure } of this.contacts.finder.peers) {
       const foreign = failure === null ? null : this.identity.foreignIn(failure, address);
       if (foreign !== null) this.contacts.problems.set(address, foreign);
-      else if (failure !== null) this.contacts.note(address, failure.reason);
-      else if (answer === null || answer.role === 'active')
-        this.contacts.note(address, 'no answer');
+      else if (failure !== null) this.contacts.note(address, failure);
+      else if (answer === null || answer.role === 'active') this.contacts.note(address);
       else if (answer.active !== '' && !answer.store?.problem)
         this.contacts.problems.set(address, standbyOf(address, answer.active));
       else this.contacts.problems.set(address, standingBy(answer.store?.problem ?? ''));

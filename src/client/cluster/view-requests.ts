@@ -170,7 +170,7 @@ export class ViewRequests {
     this.contacts.denial = outcome.denial() ?? this.contacts.denial;
     const foreign = this.identity.foreignIn(outcome, address);
     if (isGuess) return null;
-    if (foreign === null) this.contacts.note(address, outcome.reason);
+    if (foreign === null) this.contacts.note(address, outcome);
     else this.contacts.problems.set(address, foreign);
     if (outcome.active !== '')
       this.contacts.problems.set(address, standbyOf(address, outcome.active));

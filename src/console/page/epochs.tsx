@@ -1,5 +1,6 @@
 import { useEffect, useMemo, useState } from 'preact/hooks';
 
+import { count } from '../../runtime/units.js';
 import type { ClusterReport, EpochRow } from '../protocol.js';
 import { call, usePolling } from './api.js';
 import { type ClusterEvent, eventsOf } from './events.js';
@@ -13,7 +14,7 @@ const CAUSES = 3;
 const CAUSING = ['servers', 'namespaces', 'settings'];
 
 /** Returns the recent epochs and their events, the oldest first. Reads only new epochs. */
-export function useEpochs({ epoch }: ClusterReport) {
+export function useEpochs({ epoch, servers }: ClusterReport) {
   const { data, reload } = usePolling<EpochRow[]>('epochs', 5000, async (signal, former) => {
     const newer = await call('epochs', { after: former?.at(-1)?.epoch ?? 0 }, signal);
     return [...(former ?? []), ...newer].slice(-MOST);
@@ -21,7 +22,8 @@ export function useEpochs({ epoch }: ClusterReport) {
   const isBehind = data !== undefined && (data.at(-1)?.epoch ?? 0) < epoch;
   useEffect(() => void (isBehind && reload()), [epoch, isBehind]);
   const epochs = data ?? [];
-  return { epochs, events: useMemo(() => eventsOf(epochs), [epochs.at(-1)]) };
+  const members = new Map(servers.map((server) => [server.ordinal, server]));
+  return { epochs, events: useMemo(() => eventsOf(epochs, members), [epochs.at(-1)]) };
 }
 
 /**
@@ -43,19 +45,39 @@ function isOfServers(epoch: EpochRow | undefined): boolean {
   return epoch?.subject === 'servers';
 }
 
-export function EventList(props: { cluster: ClusterReport; events: readonly ClusterEvent[] }) {
+/** `isWhole`: the list has all events that are known. */
+export function EventList(props: {
+  cluster: ClusterReport;
+  events: readonly ClusterEvent[];
+  isWhole?: boolean;
+}) {
   if (props.events.length === 0) {
     const isCurrent = props.cluster.ageMs === null;
     return (
       <Empty>{isCurrent ? 'No events yet.' : 'Only an active view leader has this list.'}</Empty>
     );
   }
+  const { epoch, atMs } = props.events[0]!.reasons[0]!.epoch;
   return (
-    <ol class="epochs scroll" tabIndex={0} aria-label="Events, the newest first">
-      {props.events.toReversed().map((event) => (
-        <EventRow key={`${event.reasons[0]!.epoch.epoch} ${event.reasons[0]!.logged}`} {...event} />
-      ))}
-    </ol>
+    <>
+      <ol class="epochs scroll" tabIndex={0} aria-label="Events, the newest first">
+        {props.events.toReversed().map((event) => (
+          <EventRow
+            key={`${event.reasons[0]!.epoch.epoch} ${event.reasons[0]!.logged}`}
+            {...event}
+          />
+        ))}
+      </ol>
+      {props.isWhole && epoch > 1 && (
+        <Note>
+          <span data-first-epoch={epoch}>
+            This list begins with epoch {epoch}, at {clockTime(atMs)}.
+          </span>{' '}
+          A view leader keeps its newest {count(MOST)} epochs in memory. Earlier ones are in the
+          logs of the view leaders.
+        </Note>
+      )}
+    </>
   );
 }
 

@@ -1,5 +1,4 @@
 import { plural } from '../../runtime/units.js';
-import type { ServerRow } from '../protocol.js';
 
 const COMPACT = new Intl.NumberFormat('en-US', {
   notation: 'compact',
@@ -40,17 +39,6 @@ export function capitalized(text: string): string {
 /** Leaves out the middle of a long key, which would otherwise fill the list. */
 export function shortened(key: string): string {
   return key.replace(/^(.{80}).{10,}(.{40})$/su, '$1…$2');
-}
-
-/** Replaces the ids of servers by their numbers, which commands accept as well. */
-export function withNumbers(text: string, servers: readonly ServerRow[]): string {
-  return text
-    .replaceAll(/[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}/g, (found) => {
-      return String(servers.find(({ id }) => id === found)?.ordinal ?? found);
-    })
-    .replaceAll(/\b(\d+) \(\1(?:\)|, ([^()]*)\))/g, (_, number: string, rest?: string) => {
-      return rest === undefined ? number : `${number} (${rest})`;
-    });
 }
 
 /** A longer list of servers is replaced by their number. */

@@ -6,16 +6,8 @@ import { call, useAction } from './api.js';
 import { useColors } from './colors.js';
 import { causesOf } from './epochs.js';
 import type { ClusterEvent } from './events.js';
-import {
-  capitalized,
-  clockTime,
-  duration,
-  isAnswering,
-  isOut,
-  serversText,
-  withNumbers,
-} from './format.js';
-import { Badge, Card, Facts, Meter, Note, Refused, ServerName, Table } from './parts.js';
+import { capitalized, clockTime, duration, isAnswering, isOut, serversText } from './format.js';
+import { Badge, Card, Commands, Facts, Meter, Note, Refused, ServerName, Table } from './parts.js';
 
 const PHASES: Readonly<Record<string, string>> = {
   waiting: 'Planning',
@@ -24,9 +16,6 @@ const PHASES: Readonly<Record<string, string>> = {
   moving: 'Moving',
   dropping: 'Deleting old copies',
 };
-
-/** Backticks, and the addresses after the numbers of servers, which the table of servers has. */
-const CLUTTER = /`|(?<=\d) \([^\s()]+:\d+\)/g;
 
 export function isMoving({ move }: ClusterReport): boolean {
   return move !== null && move.phase !== 'idle';
@@ -88,8 +77,7 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
       {hasCounts && !runs && !cluster.isPartial && <Result move={move} />}
       {runs && waitsFor !== '' && !isChecking && (
         <p class="waits">
-          <strong>The move is waiting.</strong>{' '}
-          {capitalized(withNumbers(waitsFor, cluster.servers)).replaceAll(CLUTTER, '')}
+          <strong>The move is waiting.</strong> <Commands text={capitalized(waitsFor)} />
         </p>
       )}
       {!isBrief && <Receivers cluster={cluster} />}

@@ -1,9 +1,10 @@
+import type { Explanation } from '../../core/reports/problem-texts.js';
 import { agoText, count, plural, size } from '../../runtime/units.js';
 import { CHART_MS, type ClusterReport, type LoadPoint } from '../protocol.js';
 import { call, usePolling } from './api.js';
 import { Chart, type ChartLine } from './chart.js';
 import { EventList, useEpochs } from './epochs.js';
-import { capitalized, compact, duration, withNumbers } from './format.js';
+import { capitalized, compact, duration } from './format.js';
 import { isMoving, MoveCard } from './move.js';
 import { Advice, Badge, Card, Facts, Refused } from './parts.js';
 import { linkTo, type PageProps } from './route.js';
@@ -69,7 +70,7 @@ async function readPoints(
 }
 
 function Health({ cluster }: { cluster: ClusterReport }) {
-  const { health, warnings, servers, up } = cluster;
+  const { health, problems, up } = cluster;
   const isGood = health.level === 'good';
   return (
     <section class={`health ${health.level}`} aria-label="Health">
@@ -84,10 +85,10 @@ function Health({ cluster }: { cluster: ClusterReport }) {
             copies.
           </p>
         )}
-        {warnings.length > 0 && (
+        {problems.length > 0 && (
           <ul>
-            {warnings.map((warning, at) => (
-              <Warning text={withNumbers(warning, servers)} isOpen={at === 0} />
+            {problems.map((problem, at) => (
+              <Warning {...problem} isOpen={at === 0} />
             ))}
           </ul>
         )}
@@ -97,17 +98,15 @@ function Health({ cluster }: { cluster: ClusterReport }) {
 }
 
 /** A warning names the problem first, and then its effect and what to do, which can be closed. */
-function Warning({ text, isOpen }: { text: string; isOpen: boolean }) {
-  const [, problem = text, rest = ''] = /^(.*?)[:;] (.*)$/s.exec(text) ?? [];
-  // Each step has its own line. A semicolon within a command separates nothing.
-  const steps = rest.split(/; (?=[^`]*(?:`[^`]*`[^`]*)*$)/);
+function Warning({ summary, detail, isOpen, ...rest }: Explanation & { isOpen: boolean }) {
+  const steps = [detail, ...rest.steps].filter((step) => step !== '');
   return (
     <li>
-      {rest === '' ? (
-        <strong>{capitalized(problem)}</strong>
+      {steps.length === 0 ? (
+        <strong>{capitalized(summary)}</strong>
       ) : (
         <details open={isOpen}>
-          <summary>{capitalized(problem)}</summary>
+          <summary>{capitalized(summary)}</summary>
           {steps.map((step) => (
             <Advice text={step} />
           ))}

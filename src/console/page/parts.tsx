@@ -52,8 +52,17 @@ export function Refused({ refusal, children }: Parent & { refusal: CallRefusal |
 
 /** Shows a sentence in which commands stand between backticks. */
 export function Advice({ text }: { text: string }) {
-  const parts = capitalized(text).split('`');
-  return <p>{parts.map((part, at) => (at % 2 === 0 ? part : <code>{part}</code>))}</p>;
+  return (
+    <p>
+      <Commands text={capitalized(text)} />
+    </p>
+  );
+}
+
+/** Shows a text with the commands that its backticks mark. */
+export function Commands({ text }: { text: string }) {
+  const parts = text.split('`');
+  return <>{parts.map((part, at) => (at % 2 === 0 ? part : <code>{part}</code>))}</>;
 }
 
 interface TableProps extends Parent {

@@ -65,8 +65,8 @@ export function ServersPage({ cluster, reload }: PageProps) {
         <MoveCard cluster={cluster} epochs={epochs} reload={reload} actions={preview} />
       </div>
       <ServerTable {...{ cluster, reload, chosen, onChoose }} onDrain={setDialog} />
-      <Card title="Epochs" actions={<span class="muted">every change to the cluster</span>}>
-        <EventList cluster={cluster} events={events} />
+      <Card title="Epochs">
+        <EventList cluster={cluster} events={events} isWhole />
       </Card>
       {dialog === 'preview' && <PreviewDialog cluster={cluster} onClose={onClose} />}
       {dialog !== 'preview' && dialog !== null && (

@@ -24,8 +24,3 @@ function quoted(word: string): string {
 export function commandText(fixed: string, ...words: readonly string[]): string {
   return `\`${[fixed, shellLine(words)].join(' ').trimEnd()}\``;
 }
-
-/** Splits a message at its semicolons, except those in commands. */
-export function clausesOf(text: string): string[] {
-  return text.split(/; (?=[^`]*(?:`[^`]*`[^`]*)*$)/);
-}

@@ -46,3 +46,8 @@ export function ballotEpoch(ballot: Ballot): Epoch {
 
 /** Stands for no server. A `Reconfigure` with no server at all requests a new bucket epoch. */
 export const NOBODY: Ordinal = 0;
+
+/** Returns each of these servers once, in ascending order. */
+export function ascending(servers: Iterable<Ordinal>): Ordinal[] {
+  return Array.from(new Set(servers)).toSorted((left, right) => left - right);
+}

@@ -201,7 +201,7 @@ export class Election {
       return;
     }
     this.onServer(request.id);
-    const answer = tenure.leader.register(request, certificate, now);
+    const answer = tenure.leader.registrar.register(request, certificate, now);
     if (answer.ok) tenure.onRegistered(request.id, this.ranMs);
     const onStored: OnStored = (isStored) => {
       if (isStored) done(answer.ok ? { ...answer, view: tenure.view } : answer);

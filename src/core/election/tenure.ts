@@ -67,7 +67,8 @@ export class Tenure {
   }
 
   tick(now: number, wallMs: number): void {
-    for (const { server } of this.waiters) if (server !== null) this.leader.onWaiting(server, now);
+    for (const { server } of this.waiters)
+      if (server !== null) this.leader.registrar.onWaiting(server, now);
     this.leader.tick(now, wallMs);
   }
 

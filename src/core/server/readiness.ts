@@ -1,5 +1,6 @@
-import type { BucketId, Ordinal } from '../common/ids.js';
+import { ascending, type BucketId, type Ordinal } from '../common/ids.js';
 import type { StorageServer } from './storage-server.js';
+import type { Problem, Unserved as Limit } from '../reports/problem.js';
 import { logOf } from '../view/log-layout.js';
 import { replicasWanted } from '../view/key-location.js';
 import { isOkToStop, neededLink, runningIn } from '../view/ok-to-stop.js';
@@ -15,8 +16,8 @@ export type ServerFacts = Pick<
   'view' | 'running' | 'self' | 'lease' | 'diskSpace' | 'held' | 'integrity'
 >;
 
-/** Why a server refuses requests for a bucket. With the last two, it still serves reads. */
-type Unserved = 'no_primary' | 'comparing_log' | 'no_lease' | 'too_few_replicas' | 'disk_full';
+/** Why a server refuses requests for a bucket. With too few replicas or a full disk, it serves reads. */
+type Unserved = 'no_primary' | Limit;
 
 /** The service that clients of one server get. */
 export interface Service {
@@ -24,8 +25,8 @@ export interface Service {
   readonly led: number;
   /** Numbers of all buckets, led or not, that it cannot serve. Each counts for one reason. */
   readonly unserved: Readonly<Record<Unserved, number>>;
-  /** What is unavailable to clients of any server, one sentence each. */
-  readonly limits: readonly string[];
+  /** What is unavailable to clients of any server. */
+  readonly limits: readonly Problem[];
 }
 
 /** Checks for each bucket what an operation would need. It needs no view leader. */
@@ -65,16 +66,15 @@ export function serviceOf(server: ServerFacts, now: number): Service {
     led += 1;
     if (reason !== null) own[reason] += 1;
   }
-  const limit = (buckets: number, what: string): string[] =>
-    buckets === 0 ? [] : [`${buckets} of the ${led} buckets that this server leads ${what}`];
+  const limit = (name: Limit, servers: Iterable<Ordinal> = []): Problem[] => {
+    const facts = { name, buckets: own[name], led, servers: ascending(servers) };
+    return facts.buckets === 0 ? [] : [{ kind: 'led-buckets-unserved', ...facts }];
+  };
   const limits = [
-    ...limit(
-      own.comparing_log,
-      'are unavailable: the server has restarted, and is checking that it has all their writes',
-    ),
-    ...limit(own.no_lease, `are unavailable: server ${list(silent)} does not answer`),
-    ...limit(own.too_few_replicas, 'take no writes: there are too few in-sync replicas'),
-    ...limit(own.disk_full, `take only deletes: the disk of server ${list(full)} is nearly full`),
+    ...limit('comparing_log'),
+    ...limit('no_lease', silent),
+    ...limit('too_few_replicas'),
+    ...limit('disk_full', full),
   ];
   return { led, unserved, limits };
 }
@@ -93,18 +93,14 @@ export function repairOf({ integrity }: ServerFacts): string {
 }
 
 /**
- * Returns the servers from which this one receives nothing, as a sentence, or ''. That is no reason
+ * Returns the servers from which this one receives nothing, if that is all of them. That is no reason
  * to take it out: when the machine of the view leader and the primary dies, all others are in the
  * same situation, and serve causal namespaces.
  */
-export function silenceOf(server: ServerFacts, now: number): string {
+export function silenceOf(server: ServerFacts, now: number): Problem[] {
   const peers = peersOf(server);
   const isSilent = peers.every((peer) => now - server.lease.heardMs(peer) >= CUT_OFF_MS);
-  if (peers.length === 0 || !isSilent) return '';
-  return (
-    'this server receives messages from neither the view leader nor server ' +
-    `${list(new Set(peers))}`
-  );
+  return peers.length > 0 && isSilent ? [{ kind: 'peers-unheard', servers: ascending(peers) }] : [];
 }
 
 /**
@@ -224,10 +220,4 @@ function peersOf({ view, self }: ServerFacts): Ordinal[] {
   }
   peers.delete(self);
   return Array.from(peers).filter((one) => isUp(view, one));
-}
-
-function list(servers: ReadonlySet<Ordinal>): string {
-  return Array.from(servers)
-    .toSorted((left, right) => left - right)
-    .join(', ');
 }

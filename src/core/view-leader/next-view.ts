@@ -1,6 +1,7 @@
-import { withAddresses } from '../view/server-addresses.js';
 import { assert, violated } from '../common/assert.js';
 import type { Epoch, LogId, Ordinal } from '../common/ids.js';
+import type { EpochEvent } from '../reports/epoch-event.js';
+import { reasonOf } from '../reports/event-texts.js';
 import { FIRST_LOG, groupOf } from '../view/log-layout.js';
 import type { Users } from '../view/access.js';
 import type { Namespace } from '../view/namespace.js';
@@ -27,14 +28,10 @@ import type { RowChange } from '../view/replica-set-changes.js';
 import { mayResume, withoutSeal } from '../view/seals.js';
 import { type Term, termOf } from '../view/terms.js';
 import type { Membership } from '../view/slow-members.js';
+import { RecentEpochs } from './recent-epochs.js';
 
 /** A log that is to be made. */
 export type NewLog = Omit<LogRow, 'log' | 'epoch' | 'ending'>;
-
-/** An epoch names this many reasons, and then this many kinds of further reasons. */
-const REASONS = 5;
-/** Number of epochs with faults that are remembered, because they are logged once stored. */
-const FAULTS = 16;
 
 /**
  * The next view while it is being made: the present one and what changed since. Readers see the
@@ -45,6 +42,9 @@ export class NextView {
   readonly copiesChangedAt = new Map<Ordinal, Epoch>();
   /** The newest mark of each log, also of those that are ending. The view may have older ones. */
   readonly marks = new Map<LogId, Term>();
+  readonly recent: RecentEpochs;
+  /** Both clocks at the last call of `publish`. */
+  flushed = { now: 0, wallMs: 0 };
   private readonly changedMembers = new Map<Ordinal, Member>();
   /** Result of `members`; null after a change. */
   private listed: readonly Member[] | null = null;
@@ -62,8 +62,8 @@ export class NextView {
   private newNamespaces: ReadonlyMap<number, Namespace> | null = null;
   private newUsers: Users | null = null;
   private changes = 0;
-  private reasons: string[] = [];
-  private faults: readonly Epoch[] = [];
+  /** Why the next epoch is made. The keys remove repetitions. */
+  private readonly events = new Map<string, EpochEvent>();
   private dueMs = Infinity;
   /** Epoch in which each member got its state; without an entry: `firstEpoch`. */
   private readonly stateEpochs = new Map<Ordinal, Epoch>();
@@ -82,6 +82,7 @@ export class NextView {
 
   constructor(private base: View) {
     this.firstEpoch = base.epoch;
+    this.recent = new RecentEpochs(base);
     this.keepers = base.rows.map((row) => {
       const { replicas, target, before } = row;
       if (learnersOf(row).length === 0) return replicas;
@@ -134,8 +135,13 @@ export class NextView {
   voidProposals(isConcerned: (learner: Ordinal) => boolean): void {
     for (const row of this.rows()) {
       if (!learnersOf(row).some(isConcerned) || this.changesSet(row.log)) continue;
-      this.setRow(row, { ...row, sets: true }, '');
+      this.setRow(row, { ...row, sets: true });
     }
+  }
+
+  /** Returns the wall clock at this monotonic time. */
+  wallAt(now: number): number {
+    return now + (this.flushed.wallMs - this.flushed.now);
   }
 
   /** True when the log gets a new epoch with the next view. */
@@ -242,7 +248,7 @@ export class NextView {
     return this.rowEpochs.get(log) ?? this.firstEpoch;
   }
 
-  setMember(member: Member, reason: string): void {
+  setMember(member: Member, reason?: EpochEvent): void {
     this.changes += 1;
     const before = this.member(member.ordinal);
     if (before !== undefined) {
@@ -258,12 +264,12 @@ export class NextView {
   }
 
   /** Makes the stage of the server `removed`. */
-  removeMember(member: Member, reason: string): void {
+  removeMember(member: Member, reason?: EpochEvent): void {
     const givenUp = member.givenUp || this.nextEpoch;
     this.setMember({ ...member, state: MemberState.Replaced, drained: false, givenUp }, reason);
   }
 
-  setParameters(parameters: ViewParameters, reason: string): void {
+  setParameters(parameters: ViewParameters, reason?: EpochEvent): void {
     const { bucketCount, leaseMs, graceMs } = this.parameters;
     assert(parameters.bucketCount === bucketCount, 'the number of buckets is fixed');
     assert(parameters.leaseMs === leaseMs && parameters.graceMs === graceMs, 'the lease is fixed');
@@ -277,7 +283,7 @@ export class NextView {
     return this.newNamespaces ?? this.base.namespaces;
   }
 
-  setNamespaces(namespaces: ReadonlyMap<number, Namespace>, reason: string): void {
+  setNamespaces(namespaces: ReadonlyMap<number, Namespace>, reason?: EpochEvent): void {
     this.newNamespaces = namespaces;
     this.because(reason);
     this.dueMs = -Infinity;
@@ -287,7 +293,7 @@ export class NextView {
     return this.newUsers ?? this.base.users;
   }
 
-  setUsers(users: Users, reason: string): void {
+  setUsers(users: Users, reason?: EpochEvent): void {
     this.newUsers = users;
     this.because(reason);
     this.dueMs = -Infinity;
@@ -300,7 +306,7 @@ export class NextView {
   }
 
   /** `dueMs`: until then, the change may wait for others to share its epoch; by default not. */
-  setRow({ log }: LogRow, change: RowChange, reason: string, dueMs = -Infinity): void {
+  setRow({ log }: LogRow, change: RowChange, reason?: EpochEvent, dueMs = -Infinity): void {
     const row = this.logs.get(log) ?? violated('only a log of the view is changed');
     const { replicas, target, floor, sets, before = row.before } = change;
     const kept = replicas.join() === row.replicas.join() ? row : withoutSeal(row);
@@ -314,19 +320,19 @@ export class NextView {
     this.newSets.add(log);
     // Former logs must log End under one primary, whichever of their successors the change is for.
     for (const other of groupOf(row, this.logs.values())) {
-      this.enter({ ...other, replicas }, '', dueMs);
+      this.enter({ ...other, replicas }, undefined, dueMs);
       this.newSets.add(other.log);
     }
   }
 
   /** Sets or removes the seal of a log. A change of its replicas removes it, too. */
-  setSeal({ log }: LogRow, seal: Seal | null, reason: string): void {
+  setSeal({ log }: LogRow, seal: Seal | null, reason?: EpochEvent): void {
     const row = this.logs.get(log) ?? violated('only a log of the view is sealed');
     this.enter(seal === null ? withoutSeal(row) : { ...row, seal }, reason);
   }
 
   /** Puts the newest marks of a row into the next view, as any other change of the row does. */
-  storeMark(row: LogRow, reason: string): void {
+  storeMark(row: LogRow, reason?: EpochEvent): void {
     const isOld = withFormer(row).some(({ log, mark }) => mark !== this.marks.get(log));
     if (isOld) this.enter(this.logs.get(row.log)!, reason);
   }
@@ -335,7 +341,7 @@ export class NextView {
    * Gives the buckets of logs with the same replicas to new logs, which begin when these have
    * logged End.
    */
-  replaceLogs(former: readonly LogRow[], successors: readonly NewLog[], reason: string): void {
+  replaceLogs(former: readonly LogRow[], successors: readonly NewLog[], reason?: EpochEvent): void {
     const ending = former.map(({ log, buckets, target }) => ({ log, buckets, target }));
     const followsLoss = former.some(({ log }) => this.founded.has(log));
     for (const { log } of former) {
@@ -354,11 +360,11 @@ export class NextView {
   begin(log: LogId): void {
     const row = this.logs.get(log);
     if (row === undefined || row.ending === null) return;
-    this.because('buckets have new logs');
+    this.because({ kind: 'logs-begun' });
     for (const one of groupOf(row, this.logs.values())) {
       // Until an entry is reported, the mark only excludes a disk from before this log.
       this.marks.set(one.log, termOf(one.log, 0, 1));
-      this.enter({ ...one, ending: null }, '');
+      this.enter({ ...one, ending: null });
     }
   }
 
@@ -366,11 +372,11 @@ export class NextView {
   addLog(row: NewLog, ending: LogRow['ending'] = null): void {
     // Higher than every number that was used, also in views that a recovery has lost.
     this.lastLog = Math.max(FIRST_LOG + this.nextEpoch, this.lastLog + 1);
-    this.enter({ ...row, log: this.lastLog, epoch: 0, ending }, '');
+    this.enter({ ...row, log: this.lastLog, epoch: 0, ending });
     this.newSets.add(this.lastLog);
   }
 
-  private enter(row: LogRow, reason: string, dueMs = -Infinity): void {
+  private enter(row: LogRow, reason?: EpochEvent, dueMs = -Infinity): void {
     this.changes += 1;
     this.logs.set(row.log, row);
     this.changedLogs.add(row.log);
@@ -383,24 +389,14 @@ export class NextView {
     this.founded.add(log);
   }
 
-  /** Notes that the next epoch reacts to a fault, which an operator should look into. */
-  markFault(): void {
-    if (!this.isFault(this.nextEpoch))
-      this.faults = [...this.faults.slice(-FAULTS), this.nextEpoch];
-  }
-
-  /** True if `markFault` was called for this recent epoch. */
-  isFault(epoch: Epoch): boolean {
-    return this.faults.includes(epoch);
-  }
-
-  /** Adds a reason for this epoch, for people. */
-  because(reason: string): void {
-    if (reason !== '') this.reasons.push(reason);
+  /** Adds a reason for this epoch. */
+  because(reason?: EpochEvent): void {
+    if (reason !== undefined) this.events.set(JSON.stringify(reason), reason);
   }
 
   /** Makes the changes the next view, if they are due. */
   publish(now: number, wallMs: number): ViewDelta | null {
+    this.flushed = { now, wallMs };
     if (now < this.dueMs) return null;
     this.dueMs = Infinity;
     const { clusterId, epoch } = this.base;
@@ -415,6 +411,8 @@ export class NextView {
     this.enterMarks();
     this.refill();
     const members = new Map([...this.base.members, ...this.changedMembers]);
+    if (this.events.size === 0) this.because({ kind: 'sets-changed' });
+    const events = Array.from(this.events.values());
     const delta: ViewDelta = {
       clusterId,
       fromEpoch: epoch,
@@ -425,7 +423,7 @@ export class NextView {
       change: this.newChange === null ? null : dated(this.newChange, wallMs),
       namespaces: this.newNamespaces,
       users: this.newUsers,
-      reason: withAddresses(summary(this.reasons), members),
+      reason: reasonOf(events, members),
       atMs: wallMs,
     };
     const next = applyDelta(this.base, delta) ?? violated('every bucket has a log');
@@ -433,6 +431,7 @@ export class NextView {
     for (const row of delta.rows) assertRow(row, this.base.logs.get(row.log), next);
     for (const row of delta.rows) this.noteKeepers(row);
     this.base = next;
+    this.recent.add(delta, next, events);
     for (const log of this.changedLogs) this.rowEpochs.set(log, toEpoch);
     for (const log of this.rowEpochs.keys()) if (!next.logs.has(log)) this.rowEpochs.delete(log);
     dropForgotten(next, this.copiesChangedAt, this.stateEpochs, this.full, this.busy);
@@ -445,7 +444,7 @@ export class NextView {
     this.newChange = null;
     this.newNamespaces = null;
     this.newUsers = null;
-    this.reasons = [];
+    this.events.clear();
     return delta;
   }
 
@@ -527,21 +526,4 @@ function dated(change: ViewChange, atMs: number): ViewChange {
   const began = beganAtMs === 0 ? atMs : beganAtMs;
   const ended = phase === ChangePhase.Done && endedAtMs === 0 ? atMs : endedAtMs;
   return { ...change, beganAtMs: began, endedAtMs: ended };
-}
-
-/** Counts the servers that are not named, so that an outage of 16 does not read as one of 5. */
-function summary(reasons: readonly string[]): string {
-  if (reasons.length === 0) return 'replica sets changed';
-  const distinct = Array.from(new Set(reasons));
-  const kinds = new Map<string, { readonly first: string; more: number }>();
-  for (const reason of distinct.slice(REASONS)) {
-    const kind = reason.replace(/\bserver \d+(?: \(.*?\))?([^:]*).*/, '$1');
-    const known = kinds.get(kind);
-    if (known === undefined) kinds.set(kind, { first: reason, more: 0 });
-    else known.more += 1;
-  }
-  const further = Array.from(kinds.values(), ({ first, more }) => {
-    return more === 0 ? first : `${first} (and ${more} more server${more > 1 ? 's' : ''})`;
-  });
-  return [...distinct.slice(0, REASONS), ...further.slice(0, REASONS)].join('; ');
 }

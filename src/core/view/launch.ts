@@ -1,5 +1,3 @@
-import { commandText, shellLine } from '../common/advice.js';
-
 /** How a server was started, so that `status` can say how to start it again. */
 export interface Launch {
   /** Absolute path on its machine. */
@@ -15,20 +13,8 @@ export const LAUNCH_LIMITS = { options: 32, bytes: 512 } as const;
 /** Stands for the option in advice while no server has shown how it reaches the view leader. */
 export const SOME_LEADER = '--leader=ADDRESS';
 
-/** Returns the advice for a server that has stopped. */
-export function howToStart(launch: Launch | undefined): string {
-  if (launch === undefined) return 'start it again, with the data directory that it had';
-  const where = launch.host === undefined ? 'its machine' : shellLine([launch.host]);
-  if (launch.options.length > 0) return `start it again on ${where}: ${startCommand(launch)}`;
-  return `start its service or container again, with the data in ${shellLine([launch.dataDir])}`;
-}
-
-function startCommand({ dataDir, options }: Launch): string {
-  return commandText('kvs-server', ...options, `--data-dir=${dataDir}`);
-}
-
-/** Returns the command for a new server in the cluster of a server that has these options. */
-export function joinCommand(options: readonly string[], dataDir: string): string {
+/** Returns the options for a new server in the cluster of a server that has these options. */
+export function joinArguments(options: readonly string[], dataDir: string): string[] {
   const shared = options.filter((one) => /^--(?:leader=|certs-dir=|insecure$)/.test(one));
-  return startCommand({ dataDir, options: shared.length > 0 ? shared : [SOME_LEADER] });
+  return [...(shared.length > 0 ? shared : [SOME_LEADER]), `--data-dir=${dataDir}`];
 }

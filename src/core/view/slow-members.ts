@@ -36,13 +36,6 @@ export function probationMs({ strikes }: Slowness): number {
   return FIRST_PROBATION_MS * 2 ** (strikes - 1);
 }
 
-/** Names a slow server and the evidence, for people. */
-export function describeSlow({ ordinal, address }: Member, slowness: Slowness): string {
-  const { lagMs, othersMs, reporter } = slowness;
-  const evidence = `waited ${lagMs} ms for it, and ${othersMs} ms for the other replicas`;
-  return `server ${ordinal} (${address}) is slow: server ${reporter} ${evidence}`;
-}
-
 /**
  * Orders servers by how much a replica set wants them: 0 for healthy ones, and the highest number
  * for the one that was found slow last. Removal and admission use the same order, so that they

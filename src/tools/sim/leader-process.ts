@@ -172,7 +172,7 @@ export class LeaderProcess implements ElectionOutbox {
   /** True if the view leader receives the server's heartbeats. */
   hears(server: Ordinal): boolean {
     const machine = this.election.tenure?.leader;
-    return machine !== undefined && isUp(machine.view, server) && machine.isLive(server);
+    return machine !== undefined && isUp(machine.view, server) && machine.liveness.isLive(server);
   }
 
   /** An operator changes settings, if the change is valid. */
@@ -248,7 +248,7 @@ export class LeaderProcess implements ElectionOutbox {
   }
 
   onStreamEnded(server: Ordinal): void {
-    this.batch((now) => this.tenure?.leader.onStreamEnded(server, now));
+    this.batch((now) => this.tenure?.leader.liveness.onStreamEnded(server, now));
   }
 
   // ElectionOutbox

@@ -7,7 +7,7 @@ import { Operation, type Result } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
 import { NO_CONTEXT } from '../../core/common/session-context.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
-import { keepersIn } from '../../core/view-leader/status/outdated-problems.js';
+import { missingWrites } from '../../core/view-leader/status/copy-problems.js';
 import { bucketOf } from '../../core/view/key-location.js';
 import { FIRST_ORDERED, keyIn, Mode, namespaceOf, plainKey } from '../../core/view/namespace.js';
 import { learnersOf } from '../../core/view/view.js';
@@ -202,7 +202,7 @@ export class OutdatedDisks {
   private judge(isSound: boolean): void {
     const { world, coverage } = this;
     this.settle();
-    const keepers = keepersIn(world.view).map(({ ordinal }) => world.host(ordinal)!);
+    const keepers = missingWrites(world.view).map(({ server }) => world.host(server)!);
     for (const write of this.writes) {
       const { key, witness } = write;
       this.read(write, (result) => {
@@ -252,7 +252,7 @@ export class OutdatedDisks {
   private get isWhole(): boolean {
     const { view } = this.world;
     const areWhole = view.rows.every((row) => learnersOf(row).length === 0 && !row.ending);
-    return areWhole && keepersIn(view).length === 0 && this.members.every(isTidy);
+    return areWhole && missingWrites(view).length === 0 && this.members.every(isTidy);
   }
 
   private keepBusy(): void {

@@ -213,7 +213,7 @@ export class SmallDisks {
     const status = leader.tenure?.leader.status(0);
     const drained = Array.from(view.members.values()).filter((one) => one.drained);
     const hasShare = status?.members.every(({ member, buckets }) => member.drained || buckets > 0);
-    return hasShare === true && status?.space.obstacle === '' && drained.every(isDrained);
+    return hasShare === true && status?.space.obstacle === null && drained.every(isDrained);
   }
 
   private readonly recordsOf: RecordsOf = (server, bucket) =>

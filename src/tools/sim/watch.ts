@@ -1,11 +1,12 @@
 import type { Ordinal } from '../../core/common/ids.js';
-import { withAddresses } from '../../core/view/server-addresses.js';
+import type { EpochEvent } from '../../core/reports/epoch-event.js';
+import { reasonOf } from '../../core/reports/event-texts.js';
 import type { Operation, Result } from '../../core/common/operation.js';
 import { isRead } from '../../core/common/operation-kinds.js';
 import { Code } from '../../core/common/codes.js';
 import type { StorageServer } from '../../core/server/storage-server.js';
 import { hashedPart } from '../../core/view/key-location.js';
-import { describeSlow, isSlow } from '../../core/view/slow-members.js';
+import { isSlow } from '../../core/view/slow-members.js';
 import { hasLeft, type View } from '../../core/view/view.js';
 import type { Violation } from '../checkers/history.js';
 
@@ -114,10 +115,11 @@ export class Watch {
     if (view.epoch <= (before?.epoch ?? 0)) return;
     this.newest = view;
     const marks = Array.from(view.members.values()).flatMap((member) => {
-      return member.slowness?.epoch === view.epoch ? describeSlow(member, member.slowness) : [];
+      if (member.slowness?.epoch !== view.epoch) return [];
+      return { ...member.slowness, kind: 'server-slow', server: member.ordinal } as const;
     });
     // An epoch with further reasons may take the same server out for those.
-    const isReason = (mark: string): boolean => withAddresses(mark, view.members) === view.reason;
+    const isReason = (mark: EpochEvent): boolean => reasonOf([mark], view.members) === view.reason;
     if (before?.epoch !== view.epoch - 1 || !marks.some(isReason)) return;
     for (const { log, replicas, floor } of view.logs.values()) {
       const left = before.logs.get(log)?.replicas.filter((one) => !replicas.includes(one)) ?? [];

@@ -39,6 +39,10 @@ export const STANDBY = 'STANDBY';
 /** Field of such a refusal that carries the address of the active view leader. */
 export const LEADER_FIELD = 'kvs-leader';
 
+/** Why a call has failed, if neither the system nor the peer has given a reason. */
+export const NO_ANSWER = 'no answer in time';
+export const NOT_SERVED = 'the requested gRPC method is not served here';
+
 /** Statuses that only a process sends which has not carried out the request. */
 const REFUSALS: ReadonlySet<number> = new Set([
   STATUS.INVALID_ARGUMENT,

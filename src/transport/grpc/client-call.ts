@@ -12,7 +12,7 @@ import type { Stream, OnWritten } from '../http2/stream.js';
 import { demoteRecord } from '../names.js';
 import { chainOf, ownEndOf } from '../security/chain.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
-import { ACCEPTED_FIELD, STATUS } from './call-error.js';
+import { NO_ANSWER, NOT_SERVED, ACCEPTED_FIELD, STATUS } from './call-error.js';
 import { frameFor, withHeadroom } from './frame-for.js';
 import { MessageReader } from './message-reader.js';
 import type { Ended } from './method.js';
@@ -123,8 +123,7 @@ export class ClientCall extends EventEmitter {
         const ended = endIn(fields, last);
         if (ended !== null) this.close(ended.status, ended.details, ended.refusal);
         else if (valueOf(fields, ACCEPTED_FIELD) !== undefined) this.onOpen();
-        else if (!this.isOpen)
-          this.close(STATUS.UNIMPLEMENTED, 'the requested gRPC stream is not served here');
+        else if (!this.isOpen) this.close(STATUS.UNIMPLEMENTED, NOT_SERVED);
       },
       onData: (chunk, start, end, last) => {
         this.pinger.hear(end - start, this.connection.heardMs);
@@ -219,13 +218,13 @@ export class ClientCall extends EventEmitter {
     const { connecting, bytesRead } = socket;
     clock.setImmediate(() => {
       const isAsBefore = socket.connecting === connecting && socket.bytesRead === bytesRead;
-      if (isAsBefore) this.timeOut('no answer in time');
+      if (isAsBefore) this.timeOut(NO_ANSWER);
     });
   }
 
   private awaitHead(waitMs: number): void {
     const look = (): void => {
-      if (!this.isOpen && !this.isOver) this.timeOut('no answer in time');
+      if (!this.isOpen && !this.isOver) this.timeOut(NO_ANSWER);
     };
     this.headTimer = clock.setTimeout(() => clock.setImmediate(look), waitMs).unref();
   }

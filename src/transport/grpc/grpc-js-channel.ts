@@ -6,7 +6,14 @@ import { clock } from '../../runtime/clock.js';
 import { parseAddress } from '../address.js';
 import { MESSAGE_BYTES } from '../limits.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
-import { CallError, CODE_FIELD, LEADER_FIELD, reasonOfGrpcJs, STATUS } from './call-error.js';
+import {
+  NO_ANSWER,
+  CallError,
+  CODE_FIELD,
+  LEADER_FIELD,
+  reasonOfGrpcJs,
+  STATUS,
+} from './call-error.js';
 import {
   ANSWER_MS,
   type Call,
@@ -92,7 +99,7 @@ export class GrpcJsChannel extends Channel {
     this.watchState(this.client.getChannel().getConnectivityState(true));
     // A pending connection repeats its packets ever more rarely.
     const look = setInterval(() => {
-      if (this.isUnused && !this.wasReady) this.close('no answer in time');
+      if (this.isUnused && !this.wasReady) this.close(NO_ANSWER);
     }, ANSWER_MS).unref();
     this.whenSettled(() => clearInterval(look));
   }
@@ -108,7 +115,7 @@ export class GrpcJsChannel extends Channel {
       return UNSENT;
     };
     if (!this.isUsable) return refuse(STATUS.UNAVAILABLE, this.problem);
-    if (timeoutMs <= 0) return refuse(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
+    if (timeoutMs <= 0) return refuse(STATUS.DEADLINE_EXCEEDED, NO_ANSWER);
     const metadata = new Metadata();
     const own = [...callerFields(clusterId, this.credentials), ...timeoutFields(timeoutMs)];
     for (const [name, value] of [...own, ...fields]) {
@@ -130,7 +137,7 @@ export class GrpcJsChannel extends Channel {
       metadata,
     );
     // Unlike a deadline of grpc-js, this lets an answer count if only the event loop is late.
-    const timeOut = (): void => abort(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
+    const timeOut = (): void => abort(STATUS.DEADLINE_EXCEEDED, NO_ANSWER);
     const timer =
       timeoutMs < Infinity ? clock.setTimeout(() => setImmediate(timeOut), timeoutMs) : null;
     const finish = (error: CallError | null): void => {
@@ -237,7 +244,7 @@ export class GrpcJsChannel extends Channel {
     const text = (name: string): string => String(metadata.get(name)[0] ?? '');
     const refusal = text(CODE_FIELD);
     if (refusal !== '') return new CallError(code, details, refusal, text(LEADER_FIELD));
-    if (code === STATUS.DEADLINE_EXCEEDED) return new CallError(code, 'no answer in time');
+    if (code === STATUS.DEADLINE_EXCEEDED) return new CallError(code, NO_ANSWER);
     if (!this.isUsable && CUT.has(code)) return new CallError(STATUS.UNAVAILABLE, this.problem);
     return new CallError(code, reasonOfGrpcJs(details));
   }

@@ -6,7 +6,7 @@ import { Reason } from '../http2/frame.js';
 import { type HeaderField, type HeaderFields, valueOf } from '../http2/hpack.js';
 import type { OnWritten, Stream } from '../http2/stream.js';
 import { MESSAGE_BYTES } from '../limits.js';
-import { ACCEPTED_FIELD, CallError, STATUS } from './call-error.js';
+import { NO_ANSWER, NOT_SERVED, ACCEPTED_FIELD, CallError, STATUS } from './call-error.js';
 import {
   ANSWER_MS,
   type Call,
@@ -110,7 +110,7 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
   /** The time runs for the connection, and again from the head of the request. */
   private awaitHead(waitMs: number): void {
     const look = (): void => {
-      if (!this.isSending && this.acceptTimer === timer) this.giveUp('no answer in time');
+      if (!this.isSending && this.acceptTimer === timer) this.giveUp(NO_ANSWER);
     };
     const timer = clock.setTimeout(() => clock.setImmediate(look), waitMs).unref();
     clock.clear(this.acceptTimer);
@@ -163,8 +163,7 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
     this.route?.onHeard();
     if (end !== null) this.finish(end);
     else if (valueOf(fields, ACCEPTED_FIELD) !== undefined) this.sendEarly();
-    else if (!this.isSending)
-      this.fail(STATUS.UNIMPLEMENTED, 'the requested gRPC method is not served here');
+    else if (!this.isSending) this.fail(STATUS.UNIMPLEMENTED, NOT_SERVED);
   }
 
   onRefused(): void {
@@ -199,7 +198,7 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
   }
 
   private timeOut(): void {
-    this.fail(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
+    this.fail(STATUS.DEADLINE_EXCEEDED, NO_ANSWER);
   }
 
   private giveUp(why: string): void {

@@ -1,3 +1,4 @@
+import { NO_ANSWER } from './call-error.js';
 import { clock } from '../../runtime/clock.js';
 import { parseAddress } from '../address.js';
 import { ClientConnection } from '../http2/client-connection.js';
@@ -55,7 +56,7 @@ export class LibraryChannel extends Channel {
     // A pending connection keeps the process alive, and repeats its packets ever more rarely.
     const look = (): void => {
       const isLost = isAccepted && clock.now() - beganMs >= OPENING_MS;
-      if ((this.isUnused || isLost) && !this.isReady) this.close('no answer in time');
+      if ((this.isUnused || isLost) && !this.isReady) this.close(NO_ANSWER);
     };
     const pending = clock.setInterval(look, ANSWER_MS).unref();
     this.whenSettled(() => clock.clear(pending));
@@ -89,7 +90,7 @@ export class LibraryChannel extends Channel {
     const { address, connection, credentials } = this;
     const call = new LibraryCall(method, options, callbacks, ({ isSilent }) => {
       // Open calls continue, because a proxy may have given them to other processes.
-      if (isSilent || clock.now() - this.askedMs >= ANSWER_MS) this.problem ||= 'no answer in time';
+      if (isSilent || clock.now() - this.askedMs >= ANSWER_MS) this.problem ||= NO_ANSWER;
       this.waiting.delete(call);
       if (this.begun.delete(call)) this.sendSoon();
       this.closeIfUnused();

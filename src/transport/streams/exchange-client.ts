@@ -11,7 +11,7 @@ import { beginRequest, writeOperation } from '../../wire/exchange-codec.js';
 import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import { ProtobufWriter } from '../../wire/protobuf-writer.js';
 import { readResponse } from '../../wire/result-codec.js';
-import { STATUS } from '../grpc/call-error.js';
+import { NO_ANSWER, STATUS } from '../grpc/call-error.js';
 import { ClientCall, type Patience } from '../grpc/client-call.js';
 import { PREFIX_BYTES, writePrefix } from '../grpc/message-reader.js';
 import type { Ended } from '../grpc/method.js';
@@ -220,7 +220,7 @@ export class ExchangeClient {
         return;
       }
       this.failures ||= 1;
-      this.breakAll({ why: 'no answer in time' });
+      this.breakAll({ why: NO_ANSWER });
     };
     return clock.setTimeout(look, step).unref();
   }

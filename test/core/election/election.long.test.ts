@@ -290,7 +290,7 @@ test('a server is not down while the answer to its registration waits for the st
   group.storeless.add('a');
   election.register(request, null, group.now, (answer) => answers.push(answer?.ok));
   group.pass(2000);
-  expect(election.tenure!.leader.isLive(1)).toBe(true);
+  expect(election.tenure!.leader.liveness.isLive(1)).toBe(true);
   group.storeless.clear();
   group.pass(900);
   expect([answers, isUp(election.tenure!.view, 1)]).toEqual([[true], true]);

@@ -152,7 +152,7 @@ describe('a cluster of shards', () => {
     const refused = shards.reshard(4);
     expect(refused).toMatchObject({ ok: false, code: 'TOO_FEW_SERVERS' });
     expect(refused.ok ? '' : refused.message).toMatch(/4 shards need 8 servers.*there are 6/);
-    expect(harness.leader.previewReshard(2)).toMatchObject({ ok: true });
+    expect(harness.leader.shards.preview(2)).toMatchObject({ ok: true });
     expect(shards.reshard(2)).toEqual({ ok: true });
     settle(harness);
     expect(shardsOf(harness)).toEqual([1, 1, 1, 2, 2, 2]);

@@ -52,7 +52,7 @@ describe('the settings of a cluster', () => {
       effects: [expect.stringMatching(/5 instead of 3 replicas.*copied/)],
     });
     expect(harness.view).toBe(before);
-    const preview = harness.leader.previewSettings({ replicas: 5 });
+    const preview = harness.leader.clusterSettings.preview({ replicas: 5 });
     expect(preview.ok && preview.preview.replicasLeast).toBe(64);
     change(harness, { replicas: 5 });
     expect(harness.view.rows.every(({ target }) => target.length === 5)).toBe(true);
@@ -63,7 +63,7 @@ describe('the settings of a cluster', () => {
     'a preview refuses what a change refuses: %j',
     (wanted) => {
       const { leader } = founded(5);
-      expect(leader.previewSettings(wanted)).toMatchObject({ ok: false, code: 'INVALID' });
+      expect(leader.clusterSettings.preview(wanted)).toMatchObject({ ok: false, code: 'INVALID' });
       expect(leader.clusterSettings.change(wanted, false)).toMatchObject({ code: 'INVALID' });
     },
   );

@@ -80,7 +80,7 @@ describe('a server whose heartbeat stream ends', () => {
   test('stays up if its port accepts connections', () => {
     const harness = founded(3);
     harness.alive.delete(2);
-    harness.leader.onStreamEnded(2, harness.now);
+    harness.leader.liveness.onStreamEnded(2, harness.now);
     harness.pass(900);
     expect(harness.state(2)).toBe(Up);
   });

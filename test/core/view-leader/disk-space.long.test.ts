@@ -158,7 +158,7 @@ describe('a command that does not fit', () => {
   });
 
   test('has a preview with the same figures, and with the sizes of the servers', () => {
-    const answer = cluster([30, 30, 30, 30]).leader.preview({
+    const answer = cluster([30, 30, 30, 30]).leader.operator.preview({
       added: 0,
       without: ['id 4'],
       only: null,

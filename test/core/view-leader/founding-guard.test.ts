@@ -38,8 +38,8 @@ describe('a view leader without a view (I1)', () => {
       start: 1,
     };
     const request = { ...server, clusterId: '', epoch: 0 };
-    expect(leader.register(request, null, 1299)).toMatchObject({ code: 'TOO_EARLY' });
-    expect(leader.register(request, null, 1300).ok).toBe(true);
+    expect(leader.registrar.register(request, null, 1299)).toMatchObject({ code: 'TOO_EARLY' });
+    expect(leader.registrar.register(request, null, 1300).ok).toBe(true);
   });
 
   test('that has founded a second cluster names --recover to servers of the first', () => {

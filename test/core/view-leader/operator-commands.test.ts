@@ -116,7 +116,7 @@ describe('a rebalance', () => {
 describe('a preview', () => {
   test('says what a join would move, and is right', () => {
     const harness = founded(3);
-    const answer = harness.leader.preview({ added: 1, without: [], only: null });
+    const answer = harness.leader.operator.preview({ added: 1, without: [], only: null });
     if (!answer.ok) throw new Error(answer.message);
     const { moves, loads, replicasLeast } = answer.preview;
     expect(moves.reduce((sum, { replicas }) => sum + replicas, 0)).toBe(24);
@@ -133,9 +133,12 @@ describe('a preview', () => {
   test('of something impossible says why', () => {
     const harness = founded(2);
     const all = { added: 0, without: ['id 1', 'id 2'], only: null };
-    expect(harness.leader.preview(all)).toMatchObject({ ok: false, code: 'NO_SERVERS' });
+    expect(harness.leader.operator.preview(all)).toMatchObject({ ok: false, code: 'NO_SERVERS' });
     const nobody = { added: 0, without: ['nobody'], only: null };
-    expect(harness.leader.preview(nobody)).toMatchObject({ ok: false, code: 'UNKNOWN_SERVER' });
+    expect(harness.leader.operator.preview(nobody)).toMatchObject({
+      ok: false,
+      code: 'UNKNOWN_SERVER',
+    });
   });
 });
 

@@ -38,14 +38,14 @@ describe('finalizing an upgrade', () => {
     const harness = clusterOf(NEW, NEW, NEW, OLD);
     harness.alive.delete(4);
     harness.pass(3000);
-    expect(harness.leader.finalizeUpgrade(LEADERS)).toMatchObject({
+    expect(harness.leader.upgrade.finalize(LEADERS)).toMatchObject({
       code: 'UPGRADE_INCOMPLETE',
       message: expect.stringMatching(/server 4 at \S+, which is down, has kvs 0.1.0/),
     });
     const { id } = harness.view.members.get(4)!;
     expect(harness.operator.remove(id, false, false)).toMatchObject({ ok: true });
     harness.pass(1000);
-    expect(harness.leader.finalizeUpgrade(LEADERS)).toEqual({ ok: true, former: 1 });
+    expect(harness.leader.upgrade.finalize(LEADERS)).toEqual({ ok: true, former: 1 });
     harness.pass(50);
     expect(protocolOf(harness.restart().view)).toBe(2);
   });
@@ -56,10 +56,10 @@ describe('finalizing an upgrade', () => {
     const { id } = harness.view.members.get(4)!;
     expect(harness.operator.drain(id, false)).toMatchObject({ ok: true });
     harness.pass(1000);
-    expect(harness.leader.finalizeUpgrade(LEADERS).ok).toBe(false);
+    expect(harness.leader.upgrade.finalize(LEADERS).ok).toBe(false);
     harness.alive.delete(4);
     harness.pass(3000);
-    expect(harness.leader.finalizeUpgrade(LEADERS)).toEqual({ ok: true, former: 1 });
+    expect(harness.leader.upgrade.finalize(LEADERS)).toEqual({ ok: true, former: 1 });
     const back = { build: OLD, incarnation: 2 };
     expect(harness.register(4, back)).toMatchObject({ code: 'INCOMPATIBLE_BUILD' });
   });
@@ -67,18 +67,18 @@ describe('finalizing an upgrade', () => {
   test.each([OLD, undefined])('waits for a standby with the build %j', (build) => {
     const { leader } = clusterOf(NEW, NEW, NEW);
     const leaders = [...LEADERS, { address: 'standby:1', build }];
-    expect(leader.upgrade(LEADERS).state).toBe('unfinalized');
-    expect(leader.upgrade(leaders).state).toBe('mixed');
-    expect(leader.finalizeUpgrade(leaders)).toMatchObject({ code: 'UPGRADE_INCOMPLETE' });
+    expect(leader.upgrade.status(LEADERS).state).toBe('unfinalized');
+    expect(leader.upgrade.status(leaders).state).toBe('mixed');
+    expect(leader.upgrade.finalize(leaders)).toMatchObject({ code: 'UPGRADE_INCOMPLETE' });
   });
 
   test('excludes a server that goes back within the same epoch, in either order', () => {
     const [first, second] = [clusterOf(NEW, NEW, NEW), clusterOf(NEW, NEW, NEW)];
     const back = { build: OLD, incarnation: 2 };
-    expect(first.leader.finalizeUpgrade(LEADERS).ok).toBe(true);
+    expect(first.leader.upgrade.finalize(LEADERS).ok).toBe(true);
     expect(first.register(1, back)).toMatchObject({ code: 'INCOMPATIBLE_BUILD' });
     expect(second.register(1, back).ok).toBe(true);
-    expect(second.leader.finalizeUpgrade(LEADERS).ok).toBe(false);
+    expect(second.leader.upgrade.finalize(LEADERS).ok).toBe(false);
   });
 });
 

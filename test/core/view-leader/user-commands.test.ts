@@ -218,7 +218,7 @@ describe('the certificate of a server', () => {
   };
   const register = (harness: LeaderHarness, id: string, certificate: string | null) => {
     const request = { ...registrant, id, clusterId: '', epoch: 0 };
-    const answer = harness.leader.register(request, certificate, harness.now);
+    const answer = harness.leader.registrar.register(request, certificate, harness.now);
     harness.leader.flush(harness.now, harness.now, harness);
     return answer;
   };

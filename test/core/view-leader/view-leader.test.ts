@@ -411,7 +411,7 @@ test('a damaged replica does not push out a sound one that is being compared', (
 
 test('a supposition is bounded', () => {
   const supposed = { added: 2000, without: [], only: null };
-  expect(founded(2).leader.preview(supposed).ok).toBe(false);
+  expect(founded(2).leader.operator.preview(supposed).ok).toBe(false);
 });
 
 test('an admission that waits for its epoch is published when an old disk registers (D2)', () => {

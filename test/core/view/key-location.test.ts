@@ -68,7 +68,7 @@ describe('namespaces with a number of replicas of their own', () => {
       bucketCount: 32,
       poolReplicas: [4, 1],
     });
-    const preview = harness.leader.preview({ added: 0, without: ['id 4'], only: null });
+    const preview = harness.leader.operator.preview({ added: 0, without: ['id 4'], only: null });
     expect(preview).toMatchObject({ preview: { loads: { length: 4 } } });
   });
 

@@ -1,5 +1,7 @@
 import type { NextView } from '../next-view.js';
-import { cannot, type OperatorRefusal, type Planning } from '../operator-refusal.js';
+import { cannot, type OperatorRefusal } from '../operator-refusal.js';
+import type { Planner } from '../rebalance/planner.js';
+import { type PreviewAnswer, previewOf } from '../rebalance/preview.js';
 import type { BucketId, Version } from '../../common/ids.js';
 import { LIMITS } from '../../common/limits.js';
 import { AHEAD_MS, floorAfterLoss, floorAfterReport, isAhead } from '../../common/version-floor.js';
@@ -31,9 +33,7 @@ export class ClusterSettings {
 
   constructor(
     private readonly draft: NextView,
-    private readonly planner: Planning,
-    /** Returns the monotonic and the wall clock as of the last flush, ms. */
-    private readonly time: () => { readonly now: number; readonly wallMs: number },
+    private readonly planner: Planner,
   ) {}
 
   /** Changes the settings. `dryRun`: only returns the effects. */
@@ -49,30 +49,39 @@ export class ClusterSettings {
     const addsCopies = changed.replicaCount > parameters.replicaCount;
     const tooLarge = addsCopies ? this.planner.spaceObjection(draft.candidates(), changed) : null;
     if (tooLarge !== null) return tooLarge;
-    draft.setParameters(changed, `settings changed: ${settingsIn(changed, parameters)}`);
+    draft.setParameters(changed, {
+      kind: 'settings-changed',
+      settings: settingsIn(changed, parameters),
+    });
     if (changed.minInSync !== parameters.minInSync) this.settleFloors(changed.minInSync);
     if (changed.replicaCount !== parameters.replicaCount) this.planner.plan();
     return { ok: true, effects };
   }
 
+  /** Returns how much data other settings would move, or why they would be refused. */
+  preview(wanted: SettingsChange): PreviewAnswer {
+    const answer = this.change(wanted, true);
+    if (!answer.ok) return answer;
+    const { view } = this.draft;
+    const parameters = withSettings(view.parameters, wanted);
+    return previewOf({ ...view, parameters }, this.planner.disks);
+  }
+
   /** True if this floor of versions is above the present one, and ahead of the clock. */
   isAhead(versionFloor: number): boolean {
-    return isAhead(versionFloor, this.floor, this.time().wallMs + AHEAD_MS);
+    return isAhead(versionFloor, this.floor, this.draft.flushed.wallMs + AHEAD_MS);
   }
 
   /** Raises the floor of versions. It never falls. */
-  raiseVersions(versionFloor: number, cause = 'a backup is restored'): void {
+  raiseVersions(versionFloor: number, cause: 'restore' | 'loss' = 'restore'): void {
     if (this.setFloor(versionFloor, cause)) {
-      this.raised = { floor: versionFloor, atMs: this.time().now };
+      this.raised = { floor: versionFloor, atMs: this.draft.flushed.now };
     }
   }
 
   /** Call with the highest version that a server reports. */
   onVersion(reported: Version): void {
-    this.setFloor(
-      floorAfterReport(this.floor, reported),
-      'the versions of a log are far above the version floor',
-    );
+    this.setFloor(floorAfterReport(this.floor, reported), 'report');
   }
 
   private get floor(): Version {
@@ -80,9 +89,9 @@ export class ClusterSettings {
   }
 
   /** Returns false if the floor is already as high. */
-  private setFloor(versionFloor: Version, cause: string): boolean {
+  private setFloor(versionFloor: Version, cause: 'restore' | 'report' | 'loss'): boolean {
     if (versionFloor <= this.floor) return false;
-    const reason = `${cause}: versions continue above ${versionFloor}`;
+    const reason = { kind: 'versions-raised', cause, floor: versionFloor } as const;
     this.draft.setParameters({ ...this.draft.parameters, versionFloor }, reason);
     return true;
   }
@@ -90,36 +99,36 @@ export class ClusterSettings {
   /** Raises the floor above all versions and revisions that the logs of these buckets lost (D6). */
   skipLostVersions(buckets: ReadonlySet<BucketId>): void {
     const { draft, floor, raised } = this;
-    const { now, wallMs } = this.time();
+    const { now, wallMs } = this.draft.flushed;
     const firstRevision = Math.max(
       raised === null ? 0 : floorAfterLoss(raised.floor, now - raised.atMs, wallMs),
       raised?.floor === floor ? 0 : floorAfterLoss(floor, null, wallMs),
     );
-    this.raiseVersions(firstRevision, 'a data loss is accepted');
+    this.raiseVersions(firstRevision, 'loss');
     const lost = liveNamespaces(draft).filter(({ number, history }) => {
       return history !== undefined && buckets.has(bucketOf(keyIn(number, ''), draft));
     });
     if (lost.length === 0) return;
     const namespaces = new Map(draft.namespaces);
     for (const space of lost) namespaces.set(space.number, { ...space, firstRevision });
-    draft.setNamespaces(namespaces, '');
+    draft.setNamespaces(namespaces);
   }
 
   /** Records the instant of a good backup, in ms since 1970. */
   recordBackup(backupMs: number): void {
-    this.draft.setParameters({ ...this.draft.parameters, backupMs }, 'a backup is complete');
+    this.draft.setParameters({ ...this.draft.parameters, backupMs }, { kind: 'backup-completed' });
   }
 
   /** Sets floors to the in-sync replicas that buckets have or needed before, up to the setting. */
   private settleFloors(minInSync: number): void {
     for (const row of this.draft.rows()) {
       const floor = floorOf(row, minInSync);
-      if (floor !== row.floor) this.draft.setRow(row, { ...row, floor, sets: false }, '');
+      if (floor !== row.floor) this.draft.setRow(row, { ...row, floor, sets: false });
     }
   }
 }
 
-export function withSettings(before: ViewParameters, wanted: SettingsChange): ViewParameters {
+function withSettings(before: ViewParameters, wanted: SettingsChange): ViewParameters {
   const { replicas = before.replicaCount, minInSync = before.minInSync } = wanted;
   const { rebalanceRateBytes = before.rebalanceRateBytes, slowAfterMs = before.slowAfterMs } =
     wanted;

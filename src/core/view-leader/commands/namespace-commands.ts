@@ -1,5 +1,4 @@
 import { LIMITS, MOST_BUCKETS } from '../../common/limits.js';
-import { sizeText } from '../../common/size-text.js';
 import type { NextView } from '../next-view.js';
 import {
   FIRST_ORDERED,
@@ -101,7 +100,7 @@ export class NamespaceCommands {
     const namespace = { number, name, mode, ...settings, ...raised, deleted: false };
     const next = new Map(draft.namespaces).set(number, namespace);
     const isUsed = pool === 0 || this.isUsed(pool);
-    draft.setNamespaces(next, `namespace ${name} created`);
+    draft.setNamespaces(next, { kind: 'namespace-created', namespace: name });
     this.found();
     if (!isUsed) this.plan();
     return { ok: true, namespace };
@@ -115,8 +114,7 @@ export class NamespaceCommands {
     const { maxBytes: before = 0, ...settings } = present;
     const namespace = { ...settings, ...(maxBytes > 0 && { maxBytes }) };
     if (before === maxBytes) return { ok: true, namespace };
-    const quota = maxBytes > 0 ? `a quota of ${sizeText(maxBytes)}` : 'no quota';
-    const reason = `namespace ${name} has ${quota}`;
+    const reason = { kind: 'quota-set', namespace: name, maxBytes } as const;
     if (present.number > 0) {
       draft.setNamespaces(new Map(draft.namespaces).set(present.number, namespace), reason);
     } else {
@@ -144,9 +142,12 @@ export class NamespaceCommands {
       );
     }
     const namespace = { ...present, deleted: true };
-    draft.setNamespaces(withDeleted(draft.namespaces, present), `namespace ${name} deleted`);
+    draft.setNamespaces(withDeleted(draft.namespaces, present), {
+      kind: 'namespace-deleted',
+      namespace: name,
+    });
     const users = withoutNamespace(draft.users, namespace.number);
-    if (users !== null) draft.setUsers(users, '');
+    if (users !== null) draft.setUsers(users);
     // Its buckets now get as many replicas as those of the cluster.
     if (present.pool > 0 && !this.isUsed(present.pool)) this.plan();
     return { ok: true, namespace };

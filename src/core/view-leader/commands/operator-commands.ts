@@ -1,7 +1,8 @@
 import type { RebalanceProgress } from '../rebalance/rebalance-progress.js';
 import type { NextView } from '../next-view.js';
-import type { PlacementTable } from '../../placement/placement.js';
-import { cannot, type OperatorRefusal, type Planning, unknownServer } from '../operator-refusal.js';
+import type { Planner } from '../rebalance/planner.js';
+import { type PreviewAnswer, previewOf, type Supposition } from '../rebalance/preview.js';
+import { cannot, type OperatorRefusal, unknownServer } from '../operator-refusal.js';
 import { replicasWanted } from '../../view/key-location.js';
 import {
   type Removal,
@@ -9,7 +10,7 @@ import {
   type Resumption,
   ServerRemoval,
 } from './server-removal.js';
-import { serversForWrites, shardMembers } from './shard-commands.js';
+import { serversForWrites, shardMembers } from '../rebalance/shard-assignment.js';
 import {
   bucketsIn,
   isDrained,
@@ -37,28 +38,15 @@ export interface Steering {
   readonly cancel?: boolean;
 }
 
-/** What the view leader provides for operator commands. */
-interface CommandContext extends RemovalContext, Planning {
-  /** Like `plan`, after a drain was undone: prefers the table from before the drain. */
-  planReturn(): void;
-  /** Refuses a table if the disks have no space for all of it. */
-  tableObjection(table: PlacementTable): OperatorRefusal | null;
-  readonly change: RebalanceProgress;
-  /** Cancels the plan that is due. Returns false if none was. */
-  forgetPlan(): boolean;
-  /** Takes the replicas that are to leave out of the targets: see `LeavingReplicas`. */
-  restoreTargets(): void;
-  /** Replicas that are to move once their logs are split. */
-  deferred(): number;
-}
-
 /** Commands of an operator to the view leader. Each changes the draft of the next view. */
 export class OperatorCommands {
   private readonly removal: ServerRemoval;
 
   constructor(
     private readonly draft: NextView,
-    private readonly leader: CommandContext,
+    private readonly planner: Planner,
+    private readonly progress: RebalanceProgress,
+    private readonly leader: RemovalContext,
   ) {
     this.removal = new ServerRemoval(draft, leader);
   }
@@ -71,6 +59,11 @@ export class OperatorCommands {
   /** See `ServerRemoval`. */
   resume(ids: readonly string[], acceptLoss: boolean): Resumption {
     return this.removal.resume(ids, acceptLoss);
+  }
+
+  /** Returns how much data would move if these servers were added or removed. Changes nothing. */
+  preview(supposed: Supposition): PreviewAnswer {
+    return previewOf(this.draft.view, this.planner.disks, supposed);
   }
 
   /** Moves all data off a server, which serves until then; `undo`: it gets its share again. */
@@ -91,13 +84,13 @@ export class OperatorCommands {
       ? null
       : (this.shardObjection(member) ??
         this.tooFewToWrite(others.length, `without server ${ordinal}`) ??
-        (drained ? null : this.leader.spaceObjection(others, draft.parameters)));
+        (drained ? null : this.planner.spaceObjection(others, draft.parameters)));
     if (refusal !== null) return refusal;
     if (drained === undo) {
-      const what = undo ? `server ${ordinal} is no longer drained` : `server ${ordinal} is drained`;
-      draft.setMember({ ...member, drained: !undo }, what);
-      if (undo) this.leader.planReturn();
-      else this.leader.plan();
+      const kind = undo ? 'server-undrained' : 'server-drained';
+      draft.setMember({ ...member, drained: !undo }, { kind, server: ordinal });
+      if (undo) this.planner.planReturn();
+      else this.planner.plan();
     }
     const held = draft.rows().filter(({ replicas }) => replicas.includes(ordinal));
     return { ok: true, buckets: bucketsIn(held) };
@@ -156,16 +149,16 @@ export class OperatorCommands {
       const refusal =
         this.tooFewFor(left.length, which) ??
         this.tooFewToWrite(left.length, which) ??
-        this.leader.spaceObjection(left, draft.parameters);
+        this.planner.spaceObjection(left, draft.parameters);
       if (refusal !== null) return refusal;
     }
-    for (const member of leaving) draft.setMember({ ...member, drained: true }, '');
+    for (const member of leaving) draft.setMember({ ...member, drained: true });
     const returning = wanted.filter(({ drained }) => drained);
-    for (const member of returning) draft.setMember({ ...member, drained: false }, '');
-    draft.because(`servers ${Array.from(chosen).join(', ')} are to hold the data`);
-    if (returning.length > 0 && leaving.length === 0) this.leader.planReturn();
-    else this.leader.plan();
-    return { ok: true, replicas: this.leader.change.missing() + this.leader.deferred() };
+    for (const member of returning) draft.setMember({ ...member, drained: false });
+    draft.because({ kind: 'holders-chosen', servers: Array.from(chosen) });
+    if (returning.length > 0 && leaving.length === 0) this.planner.planReturn();
+    else this.planner.plan();
+    return { ok: true, replicas: this.progress.missing() + this.planner.regrouping.deferred };
   }
 
   steer({ paused, cancel = false }: Steering): Steered {
@@ -178,17 +171,18 @@ export class OperatorCommands {
     const back = (row: LogRow): LogRow =>
       this.mayReturn(row) ? { ...row, target: row.before } : row;
     const refusal = cancel
-      ? this.leader.tableObjection(targetsIn(this.draft.rows().map(back)))
+      ? this.planner.tableObjection(targetsIn(this.draft.rows().map(back)))
       : null;
     if (refusal !== null) return refusal;
     const resumes = paused === false && parameters.rebalancePaused;
     if (paused === !parameters.rebalancePaused) {
-      const reason = paused ? 'rebalance paused' : 'rebalance resumed';
-      this.draft.setParameters({ ...parameters, rebalancePaused: paused }, reason);
+      const kind = paused ? 'rebalance-paused' : 'rebalance-resumed';
+      this.draft.setParameters({ ...parameters, rebalancePaused: paused }, { kind });
     }
     if (cancel) this.cancel();
     // Plans again what was cancelled before.
-    if (resumes || (paused === false && !cancel && this.draft.change.cancelled)) this.leader.plan();
+    if (resumes || (paused === false && !cancel && this.draft.change.cancelled))
+      this.planner.plan();
     return { ok: true };
   }
 
@@ -198,26 +192,27 @@ export class OperatorCommands {
    * servers before, or if one of them is gone, or may be because its drain has finished.
    */
   private cancel(): void {
-    const { draft, leader } = this;
-    leader.restoreTargets();
+    const { draft, planner } = this;
+    planner.regrouping.leaving.restore();
     const servers = draft.candidates().length;
     const wanted = replicasWanted(draft);
     const isWhole = draft
       .rows()
       .every(({ buckets, replicas }) => replicas.length >= wanted(buckets[0] ?? 0, servers));
     // A plan that is due may be needed to replace lost replicas.
-    const isForgotten = isWhole && draft.isFounded && leader.forgetPlan();
+    const isForgotten = isWhole && draft.isFounded && planner.forgetPlan();
     for (const row of draft.rows()) {
       if (!this.mayReturn(row)) continue;
       for (const member of row.before.map((ordinal) => draft.member(ordinal))) {
-        if (member?.drained === true) draft.setMember({ ...member, drained: false }, '');
+        if (member?.drained === true) draft.setMember({ ...member, drained: false });
       }
       const { before } = row;
       const change = withTarget(row, before);
       // A second cancellation must not reverse the first.
-      if (change !== null) draft.setRow(row, { ...change, before }, 'rebalance cancelled');
+      if (change !== null)
+        draft.setRow(row, { ...change, before }, { kind: 'rebalance-cancelled' });
     }
-    leader.change.cancel();
+    this.progress.cancel();
     // The next process must not resume the plan.
     if (isForgotten && !draft.change.cancelled) {
       draft.setChange({ ...draft.change, cancelled: true });

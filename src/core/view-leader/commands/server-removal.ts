@@ -1,9 +1,11 @@
+import { standInAdvice } from '../../reports/problem-texts.js';
+import type { Problem } from '../../reports/problem.js';
 import { LIMITS } from '../../common/limits.js';
 import type { NextView } from '../next-view.js';
 import type { BucketId, LogId, Ordinal } from '../../common/ids.js';
 import { type Heartbeat, type HeldCopy, isUnfinished } from '../../protocol/messages.js';
 import { cannot, type OperatorRefusal, unknownServer } from '../operator-refusal.js';
-import { standInAdvice } from '../failures/sealed-logs.js';
+import { standInsOf } from '../failures/sealed-logs.js';
 import { hasBucket } from '../../view/bucket-spans.js';
 import { groupOf } from '../../view/log-layout.js';
 import { hasCausal } from '../../view/namespace.js';
@@ -90,9 +92,10 @@ export function endDrains(draft: NextView, reports: ReadonlyMap<Ordinal, Heartbe
     const { ordinal } = member;
     if (!isDraining(member) || draft.member(ordinal) !== member) continue;
     const report = reports.get(ordinal);
-    if (drainObstacle(draft.view, member, report) !== '' || draft.holders().has(ordinal)) continue;
+    if (drainObstacle(draft.view, member, report) !== null || draft.holders().has(ordinal))
+      continue;
     const emptied = { lastWrite: report?.lastCausalWrite ?? 0 };
-    draft.setMember({ ...member, emptied }, `server ${ordinal} is empty and can be stopped`);
+    draft.setMember({ ...member, emptied }, { kind: 'server-emptied', server: ordinal });
   }
 }
 
@@ -111,8 +114,7 @@ export function noteAbsorbed(draft: NextView, reports: ReadonlyMap<Ordinal, Hear
     }
   } else if (!mayHaveForgotten(view)) return;
   if (epoch <= before) return;
-  const reason = 'all holders have the causal writes of removed servers';
-  draft.setParameters({ ...parameters, absorbedEpoch: epoch }, reason);
+  draft.setParameters({ ...parameters, absorbedEpoch: epoch }, { kind: 'writes-absorbed' });
 }
 
 /**
@@ -126,11 +128,9 @@ export function noteKept(
   const { keptBuckets: before = 0, ...member } = draft.member(ordinal)!;
   if (epoch < (member.resumedIn ?? 0)) return;
   if (keptBuckets > before) {
-    const what = `server ${ordinal} keeps acknowledged writes that the replicas lack`;
-    draft.setMember({ ...member, keptBuckets }, what);
-    draft.markFault();
+    draft.setMember({ ...member, keptBuckets }, { kind: 'writes-kept', server: ordinal });
   } else if (before > 0 && keptBuckets + copies.length === 0) {
-    draft.setMember(member, `server ${ordinal} keeps no further writes`);
+    draft.setMember(member, { kind: 'writes-released', server: ordinal });
   }
 }
 
@@ -143,41 +143,27 @@ export function limitRetired(draft: NextView): void {
     .filter((one) => stageOf(one) === 'retired' && !holders.has(one.ordinal));
   if (retired.length <= LIMITS.servers) return;
   const oldest = retired.reduce((left, right) => (left.ordinal < right.ordinal ? left : right));
-  const why = `more than ${LIMITS.servers} servers have retired`;
-  draft.removeMember(oldest, `server ${oldest.ordinal} is removed, because ${why}`);
+  draft.removeMember(oldest, { kind: 'server-forgotten', server: oldest.ordinal });
 }
 
-/** Returns what the drain of the server waits for, or ''. `report`: its last heartbeat. */
-export function drainObstacle(view: View, member: Member, report: Heartbeat | undefined): string {
-  const { ordinal, state } = member;
-  const who = `server ${ordinal}`;
+/** Returns what the drain of the server waits for, or null. `report`: its last heartbeat. */
+export function drainObstacle(view: View, member: Member, report?: Heartbeat): Problem | null {
+  const { ordinal: server, state } = member;
   const rows = Array.from(view.logs.values());
-  if (rows.some(({ replicas, target }) => replicas.includes(ordinal) || target.includes(ordinal))) {
-    return `${who} still holds buckets`;
+  if (rows.some(({ replicas, target }) => replicas.includes(server) || target.includes(server))) {
+    return { kind: 'drain-holds-buckets', server };
   }
   if (state !== MemberState.Up) {
-    if (mayHaveCausalWrites(view, member)) {
-      return (
-        `${who} is down, and may have causal writes that no other server has: start it; if it ` +
-        `is gone for good: \`kvs-client server remove ${ordinal}\``
-      );
-    }
-    if (report !== undefined && report.keptForDamage.length > 0) {
-      return `${who} is down, and may have the last intact copy of a record: start or remove it`;
-    }
+    if (mayHaveCausalWrites(view, member)) return { kind: 'drained-has-writes', server };
+    if (report?.keptForDamage.length) return { kind: 'drained-has-records', server };
     const isWhole = rows.every((row) => learnersOf(row).length === 0);
-    return isWhole ? '' : `${who} is down, and copies on other servers are incomplete`;
+    return isWhole ? null : { kind: 'drained-has-copies', server };
   }
   // Under an older view it may still accept writes, or not know all holders.
-  if (report?.epoch !== view.epoch)
-    return `${who} has not yet confirmed the latest cluster configuration`;
-  if (report.handsOverTo.length > 0) {
-    return `${who} hands its causal writes over to server ${report.handsOverTo.join(', ')}`;
-  }
-  const isKept = report.copies.length + report.unreleased.length > 0;
-  return isKept
-    ? `${who} keeps its copies until the new copies on other servers are complete and intact`
-    : '';
+  if (report?.epoch !== view.epoch) return { kind: 'drain-unconfirmed', server };
+  const { handsOverTo: servers, copies, unreleased } = report;
+  if (servers.length > 0) return { kind: 'drain-hands-over', server, servers };
+  return copies.length + unreleased.length > 0 ? { kind: 'drain-keeps-copies', server } : null;
 }
 
 /** True if sessions may wait for writes that only this server has. */
@@ -245,7 +231,7 @@ export class ServerRemoval {
     };
     if (dryRun) return removed;
     if (orphans.length > 0 && !acceptLoss) {
-      const advice = standInAdvice(only, (one) => leader.isLive(one));
+      const advice = standInAdvice(standInsOf(only, (one) => leader.isLive(one)));
       return cannot(
         'DATA_LOSS',
         `server ${ordinal} has the only in-sync copy of ${bucketsIn(only)} buckets of ` +
@@ -302,12 +288,12 @@ export class ServerRemoval {
   private discardKept(keeper: Member): void {
     const { draft } = this;
     const { keptBuckets: _, ...member } = keeper;
-    const reason = `the writes that server ${member.ordinal} has kept are given up`;
+    const reason = { kind: 'writes-given-up', server: member.ordinal } as const;
     draft.setMember({ ...member, resumedIn: draft.nextEpoch }, reason);
     // Its later writes get later ballots, so it keeps them if they are lost, too.
     for (const row of draft.rows()) {
       const isHeld = [...row.replicas, ...row.target].includes(member.ordinal);
-      if (isHeld) draft.setRow(row, { ...row, sets: true }, '');
+      if (isHeld) draft.setRow(row, { ...row, sets: true });
     }
   }
 
@@ -410,10 +396,10 @@ export class ServerRemoval {
   private carryOut(member: Member, held: readonly LogRow[], orphans: readonly Orphan[]): void {
     const { draft, leader } = this;
     const { ordinal } = member;
-    draft.removeMember(member, `server ${ordinal} is removed`);
+    draft.removeMember(member, { kind: 'server-removed', server: ordinal });
     for (const row of held) {
       const replicas = row.replicas.filter((other) => other !== ordinal);
-      draft.setRow(row, { ...row, replicas, sets: true }, '');
+      draft.setRow(row, { ...row, replicas, sets: true });
     }
     const lost = new Set(orphans.flatMap(({ row }) => row.buckets));
     if (lost.size > 0) leader.skipLostVersions(lost);
@@ -439,13 +425,11 @@ export class ServerRemoval {
       const other = draft.members().find(({ ordinal }) => leader.isLive(ordinal));
       const replicas = live.length > 0 || other === undefined ? live : [other.ordinal];
       const floor = Math.min(draft.parameters.minInSync, replicas.length);
-      draft.setRow(row, { replicas, target, floor, sets: true }, 'data given up');
-      draft.markFault();
+      draft.setRow(row, { replicas, target, floor, sets: true }, { kind: 'data-given-up' });
     } else {
       // Writes wait until as many copies are in sync as before (D2).
       const { replicas } = survivors;
-      draft.setRow(row, { ...row, replicas, sets: true }, 'went back to an older copy');
-      draft.markFault();
+      draft.setRow(row, { ...row, replicas, sets: true }, { kind: 'older-copy-used' });
     }
     draft.foundAfterLoss(log);
   }

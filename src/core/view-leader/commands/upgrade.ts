@@ -28,42 +28,47 @@ export interface UpgradeStatus {
 
 export type Finalized = { readonly ok: true; readonly former: number } | OperatorRefusal;
 
-/** `leaders`: all view leaders, this one included. */
-export function upgradeOf(draft: NextView, leaders: readonly LeaderBuild[]): UpgradeStatus {
-  const holders = draft.holders();
-  // A server that has left, also by a drain, is checked when it registers again.
-  const servers = draft.members().filter((one) => isExpected(one) || holders.has(one.ordinal));
-  const all = [
-    ...servers.map(({ ordinal, address, state, build }) => {
-      const down = state === MemberState.Up ? '' : ', which is down,';
-      return { name: `server ${ordinal} at ${address}${down}`, build };
-    }),
-    ...leaders.map(({ address, build }) => ({ name: `the view leader at ${address}`, build })),
-  ];
-  const known = all.flatMap(({ build }) => build ?? []);
-  const protocol = protocolOf(draft);
-  const newestProtocol = Math.max(protocol, ...known.map((build) => build.newestProtocol));
-  const lacking = all.flatMap(({ name, build }) => {
-    if ((build?.newestProtocol ?? protocol) >= newestProtocol) return [];
-    return `${name} has ${build === undefined ? 'not stated its build' : buildText(build)}`;
-  });
-  const builds = Array.from(new Set(known.map(({ name }) => name))).toSorted();
-  const alike = newestProtocol > protocol ? 'unfinalized' : 'current';
-  const state = builds.length > 1 || lacking.length > 0 ? 'mixed' : alike;
-  return { state, protocol, newestProtocol, builds, lacking };
-}
+/** A rolling upgrade. `leaders`: all view leaders, this one included. */
+export class Upgrade {
+  constructor(private readonly draft: NextView) {}
 
-/** Activates the newest protocol version, if all processes have it. It never falls again. */
-export function finalize(draft: NextView, leaders: readonly LeaderBuild[]): Finalized {
-  const { protocol: former, newestProtocol: protocol, lacking } = upgradeOf(draft, leaders);
-  if (protocol === former) return { ok: true, former };
-  if (lacking.length > 0) {
-    const more = lacking.length > NAMED ? `, and ${lacking.length - NAMED} more` : '';
-    const named = lacking.slice(0, NAMED).join(', ') + more;
-    const what = `some processes lack protocol version ${protocol}; upgrade them first: ${named}`;
-    return unchanged('UPGRADE_INCOMPLETE', what);
+  status(leaders: readonly LeaderBuild[]): UpgradeStatus {
+    const { draft } = this;
+    const holders = draft.holders();
+    // A server that has left, also by a drain, is checked when it registers again.
+    const servers = draft.members().filter((one) => isExpected(one) || holders.has(one.ordinal));
+    const all = [
+      ...servers.map(({ ordinal, address, state, build }) => {
+        const down = state === MemberState.Up ? '' : ', which is down,';
+        return { name: `server ${ordinal} at ${address}${down}`, build };
+      }),
+      ...leaders.map(({ address, build }) => ({ name: `the view leader at ${address}`, build })),
+    ];
+    const known = all.flatMap(({ build }) => build ?? []);
+    const protocol = protocolOf(draft);
+    const newestProtocol = Math.max(protocol, ...known.map((build) => build.newestProtocol));
+    const lacking = all.flatMap(({ name, build }) => {
+      if ((build?.newestProtocol ?? protocol) >= newestProtocol) return [];
+      return `${name} has ${build === undefined ? 'not stated its build' : buildText(build)}`;
+    });
+    const builds = Array.from(new Set(known.map(({ name }) => name))).toSorted();
+    const alike = newestProtocol > protocol ? 'unfinalized' : 'current';
+    const state = builds.length > 1 || lacking.length > 0 ? 'mixed' : alike;
+    return { state, protocol, newestProtocol, builds, lacking };
   }
-  const reason = `the upgrade is finalized: protocol version ${protocol} is active`;
-  draft.setParameters({ ...draft.parameters, protocol }, reason);
-  return { ok: true, former };
+
+  /** Activates the newest protocol version, if all processes have it. It never falls again. */
+  finalize(leaders: readonly LeaderBuild[]): Finalized {
+    const { draft } = this;
+    const { protocol: former, newestProtocol: protocol, lacking } = this.status(leaders);
+    if (protocol === former) return { ok: true, former };
+    if (lacking.length > 0) {
+      const more = lacking.length > NAMED ? `, and ${lacking.length - NAMED} more` : '';
+      const named = lacking.slice(0, NAMED).join(', ') + more;
+      const what = `some processes lack protocol version ${protocol}; upgrade them first: ${named}`;
+      return unchanged('UPGRADE_INCOMPLETE', what);
+    }
+    draft.setParameters({ ...draft.parameters, protocol }, { kind: 'upgrade-finalized', protocol });
+    return { ok: true, former };
+  }
 }

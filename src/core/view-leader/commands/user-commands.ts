@@ -1,3 +1,4 @@
+import type { EpochEvent } from '../../reports/epoch-event.js';
 import type { Key } from '../../common/ids.js';
 import { LIMITS } from '../../common/limits.js';
 import { namespaceNamed } from '../../view/namespace.js';
@@ -49,7 +50,7 @@ export class UserCommands {
     const user = this.userNamed(name);
     if (access.admin) {
       if (user.isAdmin) return DONE;
-      return this.change({ ...user, isAdmin: true }, `${name} is an administrator now`);
+      return this.change({ ...user, isAdmin: true }, { kind: 'user-promoted', user: name });
     }
     const wanted = this.grantsFor(access);
     if ('code' in wanted) return wanted;
@@ -58,14 +59,17 @@ export class UserCommands {
     if (user.grants.length + added.length > LIMITS.grants) {
       return unchanged('TOO_MANY', `a user can have at most ${LIMITS.grants} permissions`);
     }
-    return this.change({ ...user, grants: [...user.grants, ...added] }, `${name} got permissions`);
+    return this.change(
+      { ...user, grants: [...user.grants, ...added] },
+      { kind: 'user-granted', user: name },
+    );
   }
 
   /** Removes permissions. Refused unless they were granted with the same namespace and prefix. */
   revoke(name: string, access: PermissionChange): UserAnswer {
     if (name === ROOT) return alwaysAdmin();
     const user = this.userNamed(name);
-    const reason = `${name} lost permissions`;
+    const reason = { kind: 'user-revoked', user: name } as const;
     if (access.admin) {
       if (user.isAdmin) return this.change({ ...user, isAdmin: false }, reason);
       return unchanged('NOT_FOUND', `${name} is not an administrator`);
@@ -85,20 +89,23 @@ export class UserCommands {
     if (!isUserName(name)) return badName(name);
     const { bound = '', ...user } = this.userNamed(name);
     if (bound === namespace) return DONE;
-    if (namespace === '') return this.change(user, `${name} is not bound any more`);
+    if (namespace === '') return this.change(user, { kind: 'user-unbound', user: name });
     const space = namespaceNamed(this.draft, namespace);
     if (space === undefined) return unchanged('NOT_FOUND', `there is no namespace ${namespace}`);
     if (space.history === undefined) {
       const why = 'a user can be bound only to one that was created with --kind ordered';
       return unchanged('INVALID', `namespace ${namespace} is not ordered, and ${why}`);
     }
-    return this.change({ ...user, bound: namespace }, `${name} is bound to namespace ${namespace}`);
+    return this.change(
+      { ...user, bound: namespace },
+      { kind: 'user-bound', user: name, namespace },
+    );
   }
 
   /** Removes a user with all its permissions and tokens. */
   remove(name: string): UserAnswer {
     if (!this.draft.users.has(name)) return unchanged('NOT_FOUND', `there is no user ${name}`);
-    return this.change({ ...NOTHING, name }, `user ${name} removed`);
+    return this.change({ ...NOTHING, name }, { kind: 'user-removed', user: name });
   }
 
   /** Adds a token to those of the user, and drops the ones that have expired at `wallMs`. */
@@ -117,7 +124,7 @@ export class UserCommands {
     }
     return this.change(
       { ...user, tokens: [...valid, token] },
-      `token ${tokenIdOf(hash)} of ${name} created`,
+      { kind: 'token-created', user: name, token: tokenIdOf(hash) },
     );
   }
 
@@ -130,7 +137,7 @@ export class UserCommands {
     }
     return this.change(
       { ...user, tokens },
-      `${id === null ? 'all tokens' : `token ${id}`} of ${name} revoked`,
+      { kind: 'token-revoked', user: name, ...(id !== null && { token: id }) },
     );
   }
 
@@ -156,18 +163,18 @@ export class UserCommands {
       }
       next = withUser(next, user);
     }
-    return this.changeAll(next, 'users were restored from a backup');
+    return this.changeAll(next, { kind: 'users-restored' });
   }
 
   private userNamed(name: string): User {
     return this.draft.users.get(name) ?? { ...NOTHING, name };
   }
 
-  private change(user: User, reason: string): UserAnswer {
+  private change(user: User, reason: EpochEvent): UserAnswer {
     return this.changeAll(withUser(this.draft.users, user), reason);
   }
 
-  private changeAll(next: Users, reason: string): UserAnswer {
+  private changeAll(next: Users, reason: EpochEvent): UserAnswer {
     const { users } = this.draft;
     if (next.size > LIMITS.users && next.size > users.size) {
       return unchanged('TOO_MANY', `a cluster can have at most ${LIMITS.users} users`);

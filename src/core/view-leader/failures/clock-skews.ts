@@ -1,6 +1,6 @@
 import type { Ordinal } from '../../common/ids.js';
 import { TOLERATED_SKEW_MS } from '../../common/limits.js';
-import { dropForgotten, type Member, type View } from '../../view/view.js';
+import { dropForgotten, type View } from '../../view/view.js';
 
 /** A heartbeat that was delayed looks like a clock that is behind, but not for this long. */
 const LASTING_MS = 3000;
@@ -36,19 +36,4 @@ export class ClockSkews {
     const skew = this.skews.get(server);
     return skew !== undefined && skew.lastMs - skew.firstMs >= LASTING_MS ? skew.aheadMs : 0;
   }
-}
-
-/** Names the server whose clock differs most; '' if all are synchronised. */
-export function skewWarning(all: readonly { member: Member; skewMs: number }[]): string {
-  const [worst, ...others] = all
-    .filter(({ skewMs }) => skewMs !== 0)
-    .toSorted((left, right) => Math.abs(right.skewMs) - Math.abs(left.skewMs));
-  if (worst === undefined) return '';
-  const { member, skewMs } = worst;
-  const how = `${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'}`;
-  const more = others.length > 0 ? ` (${others.length + 1} servers differ)` : '';
-  return (
-    `the clock of server ${member.ordinal} (${member.address}) is ${how} the view leader's` +
-    `${more}, so values may expire early or late: synchronise the clocks, for example with NTP`
-  );
 }

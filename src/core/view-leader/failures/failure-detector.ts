@@ -1,10 +1,11 @@
+import type { MassFailure } from '../../reports/problem.js';
 import type { Ordinal } from '../../common/ids.js';
 import { SleepDetector } from '../../common/sleep-detector.js';
 import { dropForgotten, type View } from '../../view/view.js';
-import { Strain } from './heartbeat-delays.js';
+import { HeartbeatDelays } from './heartbeat-delays.js';
 
 export interface DetectorSettings {
-  /** Silence after which a server is down, ms. `Strain` adds to it under overload. */
+  /** Silence after which a server is down, ms. `HeartbeatDelays` adds to it under overload. */
   readonly downAfterMs: number;
   /** Time down after which its replicas are rebuilt elsewhere, ms (V5). */
   readonly replaceAfterMs: number;
@@ -44,8 +45,8 @@ const NO_EVIDENCE: Evidence = {
 export interface Findings {
   readonly down: readonly Ordinal[];
   readonly replaced: readonly Ordinal[];
-  /** Reason to change nothing although servers are silent; empty when all is normal (V6). */
-  readonly brake: string;
+  /** Reason to change nothing although servers are silent (V6). */
+  readonly massFailure: MassFailure | null;
 }
 
 const LEAST_WINDOW_MS = 5000;
@@ -80,10 +81,10 @@ export class FailureDetector {
   /** Servers that were silent at the last look, whatever their state in the view. */
   private silent: ReadonlySet<Ordinal> = new Set();
 
-  readonly strain: Strain;
+  readonly delays: HeartbeatDelays;
 
   constructor(private readonly settings: DetectorSettings) {
-    this.strain = new Strain(settings.downAfterMs);
+    this.delays = new HeartbeatDelays(settings.downAfterMs);
   }
 
   /**
@@ -161,7 +162,7 @@ export class FailureDetector {
 
   forgetServers(view: View): void {
     dropForgotten(view, this.heardMs, this.downMs, this.givenMs, this.awaited);
-    this.strain.forgetServers(view);
+    this.delays.forgetServers(view);
   }
 
   silentMs(server: Ordinal, now: number): number {
@@ -170,7 +171,7 @@ export class FailureDetector {
 
   /** The silence that counts for a verdict, ms. */
   private countedMs(server: Ordinal, now: number): number {
-    return this.silentMs(server, now) - this.strain.extraMs(server, now);
+    return this.silentMs(server, now) - this.delays.extraMs(server, now);
   }
 
   /** True when the server was silent at the last look, although the view may have it as up. */
@@ -220,7 +221,7 @@ export class FailureDetector {
   ): Findings {
     const { downAfterMs, replaceAfterMs } = this.settings;
     this.awaitOthers(now, isMissed);
-    this.strain.tick(up, now);
+    this.delays.tick(up, now);
     const excusedMs = Math.min(backlogMs, MOST_BACKLOG * downAfterMs);
     const isDue = (server: Ordinal): boolean => {
       if (dead.has(server)) return true;
@@ -242,7 +243,7 @@ export class FailureDetector {
     const away = up.filter((server) => isGone(server) || leaving.has(server));
     const replaced = down.filter((server) => this.downForMs(server, now) >= replaceAfterMs);
     // A server that says goodbye is heard, so the view leader is not cut off from it.
-    if (gone.length === 0) return { down: away, replaced, brake: '' };
+    if (gone.length === 0) return { down: away, replaced, massFailure: null };
     const windowMs = Math.max(LEAST_WINDOW_MS, 2 * downAfterMs);
     const lately = down.filter((server) => this.downForMs(server, now) < windowMs);
     const holding = holders();
@@ -252,21 +253,13 @@ export class FailureDetector {
     const present = count(up) + count(lately);
     const mayBeCutOff = count(gone) > 0 && vanished * 2 > present;
     if (!mayBeCutOff || gone.some(isMissed)) {
-      return { down: away, replaced, brake: '' };
+      return { down: away, replaced, massFailure: null };
     }
     const earlier = count(down) - count(lately);
-    const all = present + earlier;
-    const what =
-      all === 1
-        ? 'the only server with data stopped sending heartbeats'
-        : `${vanished + earlier} of ${all} servers stopped sending heartbeats`;
-    const why = vanished < present ? ', but no other server reports them as unreachable' : '';
-    const brake =
-      `${what}${why}: they were stopped, lack CPU time, or the view leader is cut off from ` +
-      'them; no failover happens until they are back, or other servers report them ' +
-      'as unreachable';
+    const counts = { silent: vanished + earlier, all: present + earlier };
+    const massFailure = { kind: 'mass-failure', ...counts, isPartial: vanished < present } as const;
     // Servers without data can leave, because no bucket changes.
     const mayLeave = (server: Ordinal): boolean => leaving.has(server) || !hasData(server);
-    return { down: away.filter(mayLeave), replaced: [], brake };
+    return { down: away.filter(mayLeave), replaced: [], massFailure };
   }
 }

@@ -17,7 +17,7 @@ const SHORTAGE = { loadPercent: 80, ms: 10_000 } as const;
  * does (Dadgar, Phillips and Currey, 2018). Each server reports how late its heartbeats leave, so
  * the gap of a cut network does not count, and the next cut is found as fast as the first.
  */
-export class Strain {
+export class HeartbeatDelays {
   /** Sum of the delays of each server, which decays, as of its last heartbeat. */
   private readonly sums = new Map<Ordinal, { readonly ms: number; readonly atMs: number }>();
   /** The extra time that the load in the last heartbeat of each server justifies. */
@@ -63,14 +63,4 @@ export class Strain {
     const sum = this.sums.get(server);
     return sum === undefined || sum.ms === 0 ? 0 : sum.ms / 2 ** ((now - sum.atMs) / HALF_LIFE_MS);
   }
-}
-
-/** Returns the advice if one of these servers is short of CPU time, which explains any delay. */
-export function cpuAdvice(
-  servers: readonly Ordinal[],
-  isShortOfCpu: (server: Ordinal) => boolean,
-): string | null {
-  const short = servers.find(isShortOfCpu);
-  if (short === undefined) return null;
-  return `server ${short} is short of CPU time: give it more, or lower the load on its machine`;
 }

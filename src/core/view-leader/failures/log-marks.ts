@@ -5,7 +5,7 @@ import { isLater, type Term } from '../../view/terms.js';
 import type { LogRow } from '../../view/view.js';
 import type { NextView } from '../next-view.js';
 
-const RECORDED = 'the view records how far logs have come';
+const RECORDED = { kind: 'marks-stored' } as const;
 
 /**
  * Keeps the *mark* of each log: the latest committed entry that a server has reported. A copy that
@@ -39,7 +39,7 @@ export class LogMarks {
     for (const log of restarted) if (draft.row(log) === undefined) restarted.delete(log);
     for (const row of draft.rows().filter(({ replicas }) => replicas.includes(server))) {
       restarted.add(row.log);
-      if (mayRepeatBallots) draft.setRow(row, { ...row, sets: true }, '');
+      if (mayRepeatBallots) draft.setRow(row, { ...row, sets: true });
     }
     this.store(server);
     this.judgedFrom.set(server, draft.changesRows ? draft.nextEpoch : draft.view.epoch);
@@ -50,7 +50,7 @@ export class LogMarks {
     const isHeld = ({ replicas, target }: LogRow): boolean =>
       server === undefined || replicas.includes(server) || target.includes(server);
     for (const row of this.draft.rows().filter(isHeld)) {
-      this.draft.storeMark(row, server === undefined ? RECORDED : '');
+      this.draft.storeMark(row, server === undefined ? RECORDED : undefined);
     }
   }
 

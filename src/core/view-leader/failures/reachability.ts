@@ -1,8 +1,10 @@
+import { howToReach } from '../../reports/problem-texts.js';
+import type { Problem } from '../../reports/problem.js';
 import { BrokenLinks } from './broken-links.js';
 import type { NextView } from '../next-view.js';
 import { getOrAdd } from '../../common/get-or-add.js';
 import { NOBODY, type Ordinal } from '../../common/ids.js';
-import { cpuAdvice, type Strain } from './heartbeat-delays.js';
+import type { HeartbeatDelays } from './heartbeat-delays.js';
 import {
   bucketsIn,
   dropForgotten,
@@ -83,7 +85,7 @@ export class Reachability {
   constructor(
     private readonly draft: NextView,
     private readonly settings: ReachabilitySettings,
-    private readonly strain: Pick<Strain, 'extraMs' | 'isShortOfCpu'>,
+    private readonly delays: Pick<HeartbeatDelays, 'extraMs' | 'isShortOfCpu'>,
   ) {
     this.believedMs = settings.downAfterMs / 2;
   }
@@ -227,7 +229,7 @@ export class Reachability {
     for (const [server, others] of this.unheard) {
       for (const [other, sinceMs] of others) {
         const ends = [server, other].map((end) => this.contactOf(end, now));
-        const extraMs = Math.max(...[server, other].map((end) => this.strain.extraMs(end, now)));
+        const extraMs = Math.max(...[server, other].map((end) => this.delays.extraMs(end, now)));
         const isProven = ends.every(
           ({ heardMs, endedMs }) =>
             heardMs - sinceMs >= this.believedMs + extraMs + longerMs && endedMs >= sinceMs,
@@ -257,46 +259,31 @@ export class Reachability {
     return (
       `the view leader cannot connect to this server at ${address} (${contact.why}), so this ` +
       'server is given no data, and other replicas take over its keys where they can; ' +
-      (contact.hasBadCertificate ? RENEW : REMEDY)
+      howToReach(contact.hasBadCertificate)
     );
   }
 
-  /** Warnings for the operator, one sentence each. */
-  warnings(now: number): string[] {
+  problems(now: number): Problem[] {
     const { draft } = this;
     const failing = draft.members().filter(({ ordinal, state }) => {
       // A server that has just stopped refuses connections, too.
       const counts = state === MemberState.Up || this.unreachable.has(ordinal);
       return counts && this.isFailing(ordinal, now);
     });
-    const isShort = (server: Ordinal): boolean => this.strain.isShortOfCpu(server, now);
+    const isStarved = (server: Ordinal): boolean => this.delays.isShortOfCpu(server, now);
     const rows = failing.length === 0 ? [] : draft.rows();
-    const servers = failing.map(({ ordinal, address }) => {
-      const { why, hasBadCertificate } = this.contactOf(ordinal, now);
-      const ofCpu = cpuAdvice([ordinal], isShort);
-      const usual = ofCpu === null ? REMEDY : `${ofCpu}; otherwise ${REMEDY}`;
-      const remedy = hasBadCertificate ? RENEW : usual;
-      const who = `server ${ordinal}`;
-      const only = bucketsIn(rows.filter(({ replicas }) => replicas.join() === String(ordinal)));
-      const alone =
-        only > 0 ? `, which has the only in-sync copy of ${only} of ${draft.buckets} buckets` : '';
-      if (!this.unreachable.has(ordinal)) {
-        const what = `the view leader cannot connect to ${who} at ${address} (${why})${alone}`;
-        return `${what}; the server stays in use, since other servers may reach it; ${remedy}`;
-      }
-      const what = `${who} sends heartbeats, but cannot be reached at ${address} (${why})${alone}`;
-      return `${what}; it is given no data until it is reachable; ${remedy}`;
+    const servers = failing.map(({ ordinal: server }): Problem => {
+      const { why, hasBadCertificate } = this.contactOf(server, now);
+      const buckets = bucketsIn(rows.filter(({ replicas }) => replicas.join() === String(server)));
+      const effect = { isOut: this.unreachable.has(server), buckets, allBuckets: draft.buckets };
+      const starved = [server].find(isStarved);
+      return { kind: 'server-unreachable', server, why, hasBadCertificate, starved, ...effect };
     });
     const links = this.brokenLinks(now)
       .pairs()
       .filter((pair) => !pair.some((server) => this.unreachable.has(server)))
-      .map((pair) => {
-        const [one = '', other = ''] = pair.map((server) => draft.member(server)?.address);
-        const what =
-          `servers ${pair.join(' and ')} cannot reach each other, although both reach ` +
-          'the view leader';
-        const network = `check the network between ${one} and ${other}`;
-        return `${what}: ${cpuAdvice(pair, isShort) ?? network}`;
+      .map(([server, peer]): Problem => {
+        return { kind: 'link-cut', server, peer, starved: [server, peer].find(isStarved) };
       });
     return [...servers, ...links];
   }
@@ -324,7 +311,7 @@ export class Reachability {
   isFailing(server: Ordinal, now: number): boolean {
     const failingMs = this.contacts.get(server)?.failingMs ?? Infinity;
     if (failingMs === Infinity) return false;
-    const believedMs = this.believedMs + this.strain.extraMs(server, now);
+    const believedMs = this.believedMs + this.delays.extraMs(server, now);
     return now - failingMs >= believedMs && this.isAlive(server, now);
   }
 
@@ -373,11 +360,6 @@ export class Reachability {
     return contact;
   }
 }
-
-const RENEW =
-  'renew its certificate (`kvs-client cert create-node --force --certs-dir DIR`) and copy the ' +
-  'new files to the server';
-const REMEDY = 'check its --advertise and --listen, and firewalls';
 
 function pauseOf({ isReached, failingMs, silenceMs, endedMs }: Contact, calmMs: number): number {
   if (!isReached || failingMs < Infinity) return PAUSE_MS.failing;

@@ -1,3 +1,5 @@
+import type { Liveness } from './liveness.js';
+import type { StandIns } from '../../reports/problem.js';
 import type { Ordinal } from '../../common/ids.js';
 import type { Heartbeat, HeldCopy } from '../../protocol/messages.js';
 import type { RowChange } from '../../view/replica-set-changes.js';
@@ -6,33 +8,24 @@ import { bucketsIn, type LogRow, type Seal } from '../../view/view.js';
 import type { NextView } from '../next-view.js';
 
 /** What the view leader has observed of its servers. */
-interface SealContext {
-  /** The last heartbeat of each server. */
-  readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
-  /** True when the server is up in the view, and sends heartbeats. */
-  isLive(server: Ordinal): boolean;
-  /** True while a server that is down because it stops cleanly may still take entries. */
-  isStopping(server: Ordinal, now: number): boolean;
-}
-
 /** Stores the seals of logs, and gives a sealed log to a complete copy: see `view/seals.ts`. */
 export class SealedLogs {
   private sealed = { epoch: -1, rows: [] as readonly LogRow[] };
 
   constructor(
     private readonly draft: NextView,
-    private readonly leader: SealContext,
+    private readonly liveness: Liveness,
   ) {}
 
   /** True if a replica that stops cleanly should stay in the set until it has every entry. */
   isSettling(row: LogRow, { replicas }: RowChange, now: number): boolean {
-    const { draft, leader } = this;
+    const { draft, liveness } = this;
     const leaves = (one: Ordinal): boolean =>
-      !replicas.includes(one) && leader.isStopping(one, now);
+      !replicas.includes(one) && liveness.isStopping(one, now);
     if (replicas.length >= row.floor || !row.replicas.some(leaves)) return false;
     const primary = row.replicas[0]!;
-    if (!leader.isLive(primary) && !leaves(primary)) return false;
-    const { epoch = 0, settling = [] } = leader.reports.get(primary) ?? {};
+    if (!liveness.isLive(primary) && !leaves(primary)) return false;
+    const { epoch = 0, settling = [] } = liveness.reports.get(primary) ?? {};
     return epoch < draft.epochWithout(row.replicas) || settling.includes(row.log);
   }
 
@@ -45,7 +38,7 @@ export class SealedLogs {
     const { draft } = this;
     for (const row of draft.rows()) {
       if (row.seal?.resumed !== false || !row.replicas.includes(server)) continue;
-      if (row.replicas.length === 1) draft.setSeal(row, { ...row.seal, resumed: true }, '');
+      if (row.replicas.length === 1) draft.setSeal(row, { ...row.seal, resumed: true });
       else if (row.replicas.every((one) => one === server || draft.isUp(one))) this.unseal(row);
     }
   }
@@ -84,36 +77,34 @@ export class SealedLogs {
     if (row?.replicas[0] !== from || !needsSeal(row, draft.isUp)) return;
     if (beat.epoch < row.epoch || draft.changesSet(row.log)) return;
     // With the new bucket epoch, no late message of that primary changes a copy.
-    draft.setRow(row, { ...row, sets: true }, '');
-    draft.setSeal(row, { ...seal, resumed: false }, `server ${from} has sealed its logs`);
+    draft.setRow(row, { ...row, sets: true });
+    draft.setSeal(row, { ...seal, resumed: false }, { kind: 'server-seals', server: from });
   }
 
   private isEligible(row: LogRow, server: Ordinal, copy: HeldCopy): boolean {
-    const { draft, leader } = this;
-    if (!mayResume(row).includes(server) || !leader.isLive(server)) return false;
+    const { draft, liveness } = this;
+    if (!mayResume(row).includes(server) || !liveness.isLive(server)) return false;
     if (row.replicas.some((one) => one !== server && draft.isUp(one))) return false;
     return entriesToSeal(row.seal!, copy.last, copy.ballot) !== null;
   }
 
   private resume(row: LogRow, server: Ordinal): void {
     const { draft } = this;
-    draft.setRow(row, { ...row, replicas: [server], sets: true }, '');
-    const reason = `server ${server} resumes sealed logs, because its copies are complete`;
-    draft.setSeal(row, { ...row.seal!, resumed: true }, reason);
+    draft.setRow(row, { ...row, replicas: [server], sets: true });
+    draft.setSeal(row, { ...row.seal!, resumed: true }, { kind: 'server-resumes', server });
   }
 
   private unseal(row: LogRow): void {
-    this.draft.setSeal(row, null, 'sealed logs serve again');
+    this.draft.setSeal(row, null, { kind: 'logs-unsealed' });
   }
 }
 
-/** Names the stopped servers that could resume some of these logs; '' if there are none. */
-export function standInAdvice(rows: readonly LogRow[], isUp: (server: Ordinal) => boolean): string {
+/** Returns the stopped servers that could resume some of these logs. */
+export function standInsOf(rows: readonly LogRow[], isUp: (server: Ordinal) => boolean): StandIns {
   const awayIn = (row: LogRow): Ordinal[] => standIns(row).filter((server) => !isUp(server));
   const sealed = rows.filter((row) => awayIn(row).length > 0);
-  if (sealed.length === 0) return '';
-  const servers = Array.from(new Set(sealed.flatMap(awayIn))).toSorted((a, b) => a - b);
-  const who = `server${servers.length > 1 ? 's' : ''} ${servers.join(', ')}`;
-  const what = `${bucketsIn(sealed)} buckets were stopped cleanly`;
-  return `${what}, so it is enough to start ${who}, provided that the copies there are complete`;
+  return {
+    sealedBuckets: bucketsIn(sealed),
+    standIns: Array.from(new Set(sealed.flatMap(awayIn))),
+  };
 }

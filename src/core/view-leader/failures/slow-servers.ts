@@ -4,7 +4,6 @@ import type { PaceReport } from '../../protocol/messages.js';
 import { groupOf } from '../../view/log-layout.js';
 import type { RowChange } from '../../view/replica-set-changes.js';
 import {
-  describeSlow,
   isHeldBack,
   isSlow,
   MOST_STRIKES,
@@ -86,11 +85,11 @@ export class SlowServers {
       this.held.set(suspected, finding);
       return;
     }
-    const { lagMs, othersMs } = report;
+    const lag = { reporter: from, lagMs: report.lagMs, othersMs: report.othersMs };
     const strikes = Math.min(MOST_STRIKES, strikesLeft(member.slowness, wallMs) + 1);
-    const mark = { epoch: draft.nextEpoch, reporter: from, lagMs, othersMs, strikes, endedAtMs: 0 };
-    draft.setMember({ ...member, slowness: mark }, describeSlow(member, mark));
-    draft.markFault();
+    const mark = { epoch: draft.nextEpoch, ...lag, strikes, endedAtMs: 0 };
+    const reason = { kind: 'server-slow', server: member.ordinal, ...lag } as const;
+    draft.setMember({ ...member, slowness: mark }, reason);
     this.marked.add(member.ordinal);
     this.settleRows();
     // Commits wait for a learner that is about to be admitted, until its log has a new epoch.
@@ -115,7 +114,7 @@ export class SlowServers {
     const slowness = slownessOf(member);
     if (!this.marked.delete(server) || member === undefined || slowness === undefined) return;
     const strikes = Math.max(1, slowness.strikes - 1);
-    this.draft.setMember({ ...member, slowness: { ...slowness, strikes } }, '');
+    this.draft.setMember({ ...member, slowness: { ...slowness, strikes } });
   }
 
   forgetServers(view: View): void {
@@ -152,7 +151,7 @@ export class SlowServers {
       if (!row.replicas.some((server) => isSlow(draft.membership, server))) continue;
       const change = withoutSlow(draft.membership, row, this.leastOf(row), this.leader.isLive);
       if (change !== null && this.leader.shrunk(row, change) === change) {
-        draft.setRow(row, change, '');
+        draft.setRow(row, change);
       }
     }
   }
@@ -209,7 +208,10 @@ export class SlowServers {
   private release(member: Member, wallMs: number): void {
     const slowness = ended(member.slowness!, wallMs);
     this.laggedMs.delete(member.ordinal);
-    this.draft.setMember({ ...member, slowness }, `server ${member.ordinal} is no longer slow`);
+    this.draft.setMember(
+      { ...member, slowness },
+      { kind: 'server-recovered', server: member.ordinal },
+    );
   }
 }
 

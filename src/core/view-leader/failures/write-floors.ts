@@ -109,9 +109,7 @@ export class WriteFloors {
       const mayGrow = learnersOf(row).some((learner) => isExpected(draft.member(learner)));
       if (!isEnough && mayGrow && now - sinceMs < this.degradeAfterMs) continue;
       const floor = row.replicas.length;
-      const what = `buckets take writes with ${floor} in-sync replica${floor > 1 ? 's' : ''}`;
-      draft.setRow(row, { ...row, floor, sets: false }, what);
-      draft.markFault();
+      draft.setRow(row, { ...row, floor, sets: false }, { kind: 'floor-lowered', floor });
     }
   }
 

@@ -1,6 +1,7 @@
+import type { Shortage } from '../../reports/problem.js';
 import { getOrAdd } from '../../common/get-or-add.js';
 import type { BucketId, Ordinal } from '../../common/ids.js';
-import { fit, type Fitted, type FreeSpace } from '../../placement/fit.js';
+import { fit, type Fitted, type FreeSpace, type Shortfall } from '../../placement/fit.js';
 import type { PlacementTable } from '../../placement/placement.js';
 import { capacityOf, copyLimitOf, type DiskUse } from '../../protocol/disk-use.js';
 import type { BucketCount, Heartbeat } from '../../protocol/messages.js';
@@ -245,4 +246,13 @@ export class DiskBudget {
 /** Returns the size of a server's files for a byte of records, with compression and garbage. */
 function fileRatioOf({ disk, bytes }: Heartbeat): number {
   return ((disk?.dataBytes ?? bytes) + SMOOTHING_BYTES) / (bytes + SMOOTHING_BYTES);
+}
+
+/** Returns which copies do not fit, and which servers lack the space. */
+export function shortageOf(lacking: Shortfall, volumes: ReadonlyMap<Ordinal, Volume>): Shortage {
+  const disks = Array.from(lacking.byServer, ([server, lackingBytes]) => {
+    const limitBytes = Math.floor(Math.max(0, volumes.get(server)?.limitBytes ?? 0));
+    return { server, limitBytes, lackingBytes };
+  }).toSorted((a, b) => b.lackingBytes - a.lackingBytes || a.server - b.server);
+  return { replicas: lacking.replicas, bytes: lacking.bytes, disks };
 }

@@ -29,7 +29,7 @@ export class LeavingReplicas {
       if (server === undefined || parts(row)) continue;
       const target = [...row.target, server];
       extended.set(row.log, target);
-      draft.setRow(row, withTarget(row, target)!, `server ${server} stays until the move ends`);
+      draft.setRow(row, withTarget(row, target)!, { kind: 'server-stays', server });
     }
   }
 
@@ -40,7 +40,7 @@ export class LeavingReplicas {
       if (row?.target.join() === target.join()) {
         const planned = target.slice(0, -1);
         if (!isDue({ ...row, target: planned }, target.at(-1)!)) continue;
-        this.draft.setRow(row, withTarget(row, planned)!, '');
+        this.draft.setRow(row, withTarget(row, planned)!);
       }
       this.extended.delete(log);
     }

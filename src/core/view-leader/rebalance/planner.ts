@@ -8,13 +8,15 @@ import { replacePredecessors } from './predecessors.js';
 import { holdsSame, type PlacementTable } from '../../placement/placement.js';
 import type { Heartbeat } from '../../protocol/messages.js';
 import type { Fitted, Shortfall } from '../../placement/fit.js';
-import { type Census, DiskBudget } from './disk-budget.js';
-import { type OperatorRefusal, type Planning, unchanged } from '../operator-refusal.js';
+import { type Census, DiskBudget, shortageOf } from './disk-budget.js';
+import { type OperatorRefusal, unchanged } from '../operator-refusal.js';
 import { tableFor } from './preview.js';
-import { shortageText, type SpaceReport, spaceReport } from '../status/space-problems.js';
+import type { EpochEvent } from '../../reports/epoch-event.js';
+import { problemText } from '../../reports/problem-texts.js';
+import type { NoPlacement } from '../../reports/problem.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import { Regrouping } from './regrouping.js';
-import type { ShardCommands } from '../commands/shard-commands.js';
+import { ShardAssignment } from './shard-assignment.js';
 import { orderedBuckets } from '../../view/key-location.js';
 import { withTarget } from '../../view/replica-set-changes.js';
 import { slownessOf } from '../../view/slow-members.js';
@@ -52,14 +54,15 @@ const SHORTFALL_SHARE = 0.9;
 const FORMER_TABLES = 4;
 
 /**
- * Gets the desired placement from the policy, keeps the part that fits on the disks, and creates,
- * splits and merges logs for it.
+ * Gets the desired placement from the bucket allocator (`placement/place.ts`), keeps the part that
+ * fits on the disks, and creates, splits and merges logs for it.
  */
-export class Planner implements Planning {
+export class Planner {
   readonly regrouping: Regrouping;
   readonly disks: DiskBudget;
-  /** Why the policy `shards` cannot place any buckets; '' if it can. */
-  lacks = '';
+  readonly shards: ShardAssignment;
+  /** Why the policy `shards` cannot place any buckets. */
+  lacks: NoPlacement | null = null;
   /** Set to true when a server starts or stops reporting that it is busy. */
   loadsChanged = false;
   /** When the servers' loads may be checked again, monotonic ms. */
@@ -74,20 +77,22 @@ export class Planner implements Planning {
    * If the last placement did not fit on the disks: what the policy wanted, and the part that was
    * planned. Otherwise null.
    */
-  private partial: { readonly wanted: PlacementTable; readonly planned: Fitted } | null = null;
+  partial: { readonly wanted: PlacementTable; readonly planned: Fitted } | null = null;
   /** The placements (servers by bucket) before the operator's last commands, newest first. */
   private formerTables: PlacementTable[] = [];
 
   constructor(
     private readonly draft: NextView,
     private readonly change: RebalanceProgress,
-    private readonly shards: () => ShardCommands,
     private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
-    private readonly guard: Pick<FoundingGuard, 'objection'>,
+    private readonly guard: FoundingGuard,
+    /** Servers that join within this time of each other cause one rebalance, ms (V6). */
+    private readonly joinWindowMs: number,
     census: Census,
   ) {
     this.disks = new DiskBudget(draft, census);
     this.regrouping = new Regrouping(draft);
+    this.shards = new ShardAssignment(draft);
     this.homes = new HomeTables(draft);
   }
 
@@ -104,15 +109,22 @@ export class Planner implements Planning {
     this.dueMs = dueMs;
   }
 
+  /** Plans once no further server has joined for a while. */
+  planSoon(now: number): void {
+    const { change } = this.draft;
+    if (change.cancelled) this.draft.setChange({ ...change, cancelled: false });
+    this.planAt(Math.max(now + this.joinWindowMs, this.guard.untilMs));
+  }
+
   isDue(now: number): boolean {
     return now >= this.dueMs || this.loadsChanged;
   }
 
   /** Recomputes the placement if that is due; otherwise moves primaries away from busy servers. */
-  act(now: number): void {
+  planIfDue(now: number): void {
     if (now < this.dueMs) this.shareLoad(now);
     else if (this.draft.isFounded && !this.disks.isKnown) return;
-    else if (replacePredecessors(this.draft, this.reports)) this.adopt();
+    else if (replacePredecessors(this.draft, this.reports)) this.replan();
   }
 
   /** Cancels planning, so all data stays where it is. Returns true if a plan was pending. */
@@ -133,7 +145,7 @@ export class Planner implements Planning {
     const present = targetsIn(this.draft.rows());
     this.formerTables = [present, ...this.formerTables].slice(0, FORMER_TABLES);
     this.homes.forget();
-    this.adopt();
+    this.replan();
   };
 
   /**
@@ -151,11 +163,15 @@ export class Planner implements Planning {
       const holders = new Set(table.flat());
       return holders.size === servers.length && servers.every((one) => holders.has(one.ordinal));
     });
-    if (former !== undefined && draft.parameters.policy === 'shards') this.shards().restore(former);
+    if (former !== undefined && draft.parameters.policy === 'shards') this.shards.restore(former);
     homes.recall(former ?? [], servers);
-    this.adopt(former ? [...former, ...before.slice(former.length)] : before);
+    this.replan(former ? [...former, ...before.slice(former.length)] : before);
   }
 
+  /**
+   * Refuses a plan for these servers if more copies would lack space than do now, or if a server
+   * that is to leave would have to keep some (M4).
+   */
   spaceObjection(servers: readonly Member[], parameters: ViewParameters): OperatorRefusal | null {
     const { draft, disks } = this;
     const volumes = disks.volumes();
@@ -168,7 +184,7 @@ export class Planner implements Planning {
     // not fit can hide this case, because a smaller cluster may want fewer replicas in total.
     const isStuck = draft.candidates().some(({ ordinal }) => holders.has(ordinal));
     if (!isStuck && lacking.replicas <= (this.partial?.planned.lacking.replicas ?? 0)) return null;
-    return unchanged('NO_SPACE', shortageText(lacking, volumes));
+    return this.noSpace(lacking);
   }
 
   /** Returns a refusal if the placement does not fit on the disks; otherwise null. */
@@ -176,12 +192,12 @@ export class Planner implements Planning {
     const { draft, disks } = this;
     const { lacking, displaced } = disks.fit(table, draft.members().filter(isExpected));
     const shortfall = [lacking, displaced].find(({ replicas }) => replicas > 0);
-    return shortfall ? unchanged('NO_SPACE', shortageText(shortfall, disks.volumes())) : null;
+    return shortfall ? this.noSpace(shortfall) : null;
   }
 
-  /** Returns what `kvs-client status` shows about disk space, such as replicas that do not fit. */
-  spaceReport(): SpaceReport {
-    return spaceReport(this.draft, this.disks, this.partial?.planned ?? null);
+  private noSpace(lacking: Shortfall): OperatorRefusal {
+    const shortage = shortageOf(lacking, this.disks.volumes());
+    return unchanged('NO_SPACE', problemText({ kind: 'copies-do-not-fit', ...shortage }));
   }
 
   /**
@@ -195,10 +211,9 @@ export class Planner implements Planning {
     const overrun = disks.findOverruns(now);
     if (overrun.length > 0) {
       for (const server of overrun) this.cancelCopies(server);
-      draft.markFault();
-      this.adopt();
+      this.replan();
     } else if (partial !== null && !this.isWaiting) {
-      if (fitsMore(disks.fit(partial.wanted, draft.candidates()), partial.planned)) this.adopt();
+      if (fitsMore(disks.fit(partial.wanted, draft.candidates()), partial.planned)) this.replan();
     }
   }
 
@@ -212,19 +227,19 @@ export class Planner implements Planning {
     for (const row of draft.rows().filter((one) => isNewTo(one, server))) {
       const leaving = row.replicas.filter((one) => !row.target.includes(one)).slice(0, 1);
       const target = row.target.flatMap((one) => (one === server ? leaving : one));
-      draft.setRow(row, withTarget(row, target)!, `server ${server} has no space for new copies`);
+      draft.setRow(row, withTarget(row, target)!, { kind: 'server-lacks-space', server });
     }
   }
 
   /** Computes a placement for the current servers, and starts the moves that fit on the disks. */
-  private adopt(previous?: PlacementTable): void {
+  private replan(previous?: PlacementTable): void {
     this.dueMs = Infinity;
     this.loadsChanged = false;
     const { draft } = this;
     if (this.guard.objection !== '') return;
-    this.lacks = draft.parameters.policy === 'shards' ? this.shards().settle() : '';
+    this.lacks = draft.parameters.policy === 'shards' ? this.shards.settle() : null;
     const servers = draft.candidates().length;
-    if (servers === 0 || this.lacks !== '') return;
+    if (servers === 0 || this.lacks !== null) return;
     const founding = !draft.isFounded;
     this.regrouping.leaving.restore();
     const wanted = this.homes.place(0, previous);
@@ -234,8 +249,7 @@ export class Planner implements Planning {
     this.regrouping.plan(table);
     this.found(table);
     if (draft.changesRows) {
-      const founders = `founded with ${servers} server${servers > 1 ? 's' : ''}`;
-      draft.because(founding ? founders : 'placement planned');
+      draft.because(founding ? { kind: 'founded', count: servers } : { kind: 'placement-planned' });
       if (founding) draft.because(choiceOfTwo(table, draft.parameters));
     }
     if (!founding) this.change.plan();
@@ -253,11 +267,11 @@ export class Planner implements Planning {
     if (draft.members().some((member) => slownessOf(member) !== undefined)) return;
     this.loadsChanged = false;
     this.shareDueMs = now + SHARE_EVERY_MS;
-    if (draft.candidates().length === 0 || this.lacks !== '') return;
+    if (draft.candidates().length === 0 || this.lacks !== null) return;
     const present = targetsIn(draft.rows());
     const table = this.homes.place(Infinity);
     const isOther = table.some((set, bucket) => set[0] !== present[bucket]?.[0]);
-    if (isOther && holdsSame(table, present)) this.adopt();
+    if (isOther && holdsSame(table, present)) this.replan();
   }
 
   /**
@@ -281,7 +295,7 @@ export class Planner implements Planning {
    * Recomputes the placement if a learner's disk is full of records that were deleted since. In a
    * healthy, idle cluster, also evens out the stored bytes of the servers.
    */
-  weigh(now: number): void {
+  balanceBytes(now: number): void {
     if (now < this.weighDueMs) return;
     this.weighDueMs = now + WEIGH_EVERY_MS;
     const { draft, disks } = this;
@@ -304,7 +318,7 @@ export class Planner implements Planning {
     if (table === null || !isWhole(disks.fit(table, draft.candidates()))) return;
     if (!this.homes.replace(table)) return;
     this.regrouping.plan(table);
-    draft.because('ordered namespaces move to emptier servers');
+    draft.because({ kind: 'bytes-balanced' });
     this.change.plan();
   }
 
@@ -361,18 +375,13 @@ function fitsMore(now: Fitted, planned: Fitted): boolean {
 
 /**
  * Returns a notice for the operator of a cluster with two replicas: what happens to writes when one
- * is down, and how to change that. '' for other clusters.
+ * is down, and how to change that.
  */
-function choiceOfTwo(table: PlacementTable, parameters: ViewParameters): string {
+function choiceOfTwo(table: PlacementTable, parameters: ViewParameters): EpochEvent | undefined {
   const { policy, replicaCount, minInSync } = parameters;
   // Uses the settings as well as the table, because more servers may be about to join.
   const isPlanned = policy === 'shards' ? table.some((set) => set.length < 2) : replicaCount === 2;
   const hasTwo = table.some((set) => set.length === 2);
-  if (!isPlanned && !hasTwo) return '';
-  const when = hasTwo ? 'with two copies' : 'once there are two copies';
-  return minInSync > 1
-    ? `${when}, writes wait for a second one while a server is away; to keep writing at ` +
-        'once, with one copy: kvs-client settings set min-in-sync=1'
-    : `${when}, writes continue on one while a server is away, and are lost with its ` +
-        'disk; to wait for a second copy: kvs-client settings set min-in-sync=2';
+  if (!isPlanned && !hasTwo) return undefined;
+  return { kind: 'two-copies', copies: hasTwo ? 2 : 1, minInSync };
 }

@@ -30,10 +30,14 @@ export function replacePredecessors(
   if (pairs.some(({ former }) => isUnreported(former))) return false;
   for (const { former, successor } of pairs) {
     if (former.state !== MemberState.Down) continue;
-    const reason = `server ${successor.ordinal} takes the place of server ${former.ordinal}`;
+    const reason = {
+      kind: 'server-succeeds',
+      server: successor.ordinal,
+      peer: former.ordinal,
+    } as const;
     draft.setMember({ ...former, state: MemberState.Replaced }, reason);
     if (former.shard > 0) {
-      draft.setMember({ ...successor, shard: former.shard, pinned: former.pinned }, '');
+      draft.setMember({ ...successor, shard: former.shard, pinned: former.pinned });
     }
   }
   return true;

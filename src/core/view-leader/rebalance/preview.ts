@@ -1,13 +1,12 @@
 import { byDomain } from '../../view/failure-domains.js';
-import { getOrAdd } from '../../common/get-or-add.js';
 import type { Ordinal } from '../../common/ids.js';
-import type { Census, DiskBudget } from './disk-budget.js';
-import { shortageText } from '../status/space-problems.js';
+import { problemText } from '../../reports/problem-texts.js';
+import { type Census, type DiskBudget, shortageOf } from './disk-budget.js';
 import type { Spaces } from '../../view/key-location.js';
 import type { PlacementTable } from '../../placement/placement.js';
 import { placePools } from '../../placement/place-pools.js';
 import { shardFor, spreadShards } from '../../placement/shards.js';
-import { filledUp, mayChangeShard } from '../commands/shard-commands.js';
+import { filledUp, mayChangeShard } from './shard-assignment.js';
 import {
   candidates,
   type LogRow,
@@ -16,7 +15,7 @@ import {
   targetsIn,
   type View,
 } from '../../view/view.js';
-import type { OperatorRefusal } from '../operator-refusal.js';
+import { cannot, type OperatorRefusal, unknownServer } from '../operator-refusal.js';
 
 /** Most new servers in a preview. */
 export const MOST_ADDED = 1000;
@@ -50,6 +49,8 @@ export interface Supposition {
   /** Ids of the only servers that would hold data, drained ones too; null: all that may. */
   readonly only: readonly string[] | null;
 }
+
+const PRESENT: Supposition = { added: 0, without: [], only: null };
 
 /** What one server would send to another. */
 export interface PreviewMove {
@@ -87,21 +88,15 @@ export interface Preview {
 export type PreviewAnswer = { readonly ok: true; readonly preview: Preview } | OperatorRefusal;
 
 /** What the placement policy would do, with the records and bytes that the primaries counted. */
-export function previewOf(view: View, disks: DiskBudget, supposed: Supposition): PreviewAnswer {
+export function previewOf(view: View, disks: DiskBudget, supposed = PRESENT): PreviewAnswer {
   const known = Array.from(view.members.values());
   const { added, without, only } = supposed;
   if (added > MOST_ADDED) {
-    return {
-      ok: false,
-      code: 'INVALID',
-      message: `at most ${MOST_ADDED} servers can be added in a preview`,
-    };
+    return cannot('INVALID', `at most ${MOST_ADDED} servers can be added in a preview`);
   }
   const named = [...without, ...(only ?? [])];
   const missing = named.find((id) => !known.some((member) => member.id === id));
-  if (missing !== undefined) {
-    return { ok: false, code: 'UNKNOWN_SERVER', message: `there is no server ${missing}` };
-  }
+  if (missing !== undefined) return unknownServer(missing);
   const servers: Member[] = [
     ...(only === null ? candidates(known) : known.filter(({ id }) => only.includes(id))).filter(
       ({ id }) => !without.includes(id),
@@ -109,14 +104,15 @@ export function previewOf(view: View, disks: DiskBudget, supposed: Supposition):
     ...newServers(known, added, view.parameters.shardCount),
   ];
   if (servers.length === 0 || view.rows.length === 0) {
-    return { ok: false, code: 'NO_SERVERS', message: 'no server would be left to hold the data' };
+    return cannot('NO_SERVERS', 'no server would be left to hold the data');
   }
   const volumes = disks.volumes();
   const wanted = tableFor(servers, view, Array.from(view.logs.values()));
   const { table, lacking } = disks.fit(wanted, servers, volumes);
   const moves = movesTo(table, view, disks.census);
   const loads = loadsOf(table, view, disks);
-  const shortage = lacking.replicas === 0 ? '' : shortageText(lacking, volumes);
+  const problem = { kind: 'copies-do-not-fit', ...shortageOf(lacking, volumes) } as const;
+  const shortage = lacking.replicas === 0 ? '' : problemText(problem);
   const replicasLeast = loads.reduce(
     (sum, load) => sum + Math.max(0, load.replicasAfter - load.replicasBefore),
     0,
@@ -211,7 +207,7 @@ function loadsOf(table: PlacementTable, view: View, { bytesOf }: DiskBudget): Pr
   const count = (sets: PlacementTable, when: 'Before' | 'After'): void => {
     for (const [bucket, set] of sets.entries()) {
       for (const server of set) {
-        const load = getOrAdd(loads, server, () => ({ ...NO_LOAD, server }));
+        const load = loads.getOrInsertComputed(server, () => ({ ...NO_LOAD, server }));
         load[`replicas${when}`] += 1;
         load[`primaries${when}`] += Number(server === set[0]);
         load[`bytes${when}`] += bytesOf(bucket);

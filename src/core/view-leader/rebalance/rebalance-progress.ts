@@ -178,8 +178,7 @@ export class RebalanceProgress {
     const bytesExpected = change.bytesSent + sum(({ bytesPlanned }) => bytesPlanned);
     draft.setChange({ ...change, phase: ChangePhase.Move, recordsExpected, bytesExpected });
     // A repair starts before its records are counted.
-    const size = recordsExpected > 0 ? `: ${recordsExpected} records` : '';
-    draft.because(`view change ${change.number} starts${size}`);
+    draft.because({ kind: 'move-started', number: change.number, records: recordsExpected });
   }
 
   /**
@@ -259,14 +258,14 @@ export class RebalanceProgress {
     const { recordsSent, recordsTaken } = change;
     if (this.missing() > 0 || recordsSent !== recordsTaken) return;
     for (const row of draft.rows()) {
-      if (row.before.length > 0) draft.setRow(row, { ...row, sets: false, before: [] }, '');
+      if (row.before.length > 0) draft.setRow(row, { ...row, sets: false, before: [] });
     }
     if (!this.runs) return;
     this.hasRun = true;
     draft.setChange({ ...change, phase: ChangePhase.Done });
     // The change is not done yet, because the former copies are dropped afterwards.
-    const what = change.cancelled ? 'is cancelled:' : 'has sent';
-    draft.because(`view change ${change.number} ${what} ${recordsSent} records`);
+    const kind = change.cancelled ? 'move-cancelled' : 'move-finished';
+    draft.because({ kind, number: change.number, records: recordsSent });
   }
 
   /** Number of replicas that are wanted and not there. */

@@ -59,7 +59,7 @@ export class Regrouping {
       const [{ target } = row, ...others] = this.partsOf(row);
       if (others.length > 0) continue;
       const change = withTarget(row, target);
-      if (change !== null) draft.setRow(row, change, '');
+      if (change !== null) draft.setRow(row, change);
     }
   }
 
@@ -83,7 +83,7 @@ export class Regrouping {
       return this.draft.isUp(replicas[0] ?? 0) ? setOf(replicas) : `log ${log}`;
     });
     for (const rows of groups.values()) {
-      this.draft.replaceLogs(rows, this.successorsOf(rows), 'a log is split');
+      this.draft.replaceLogs(rows, this.successorsOf(rows), { kind: 'logs-split' });
     }
     return parting.length > 0;
   }
@@ -131,7 +131,7 @@ export class Regrouping {
       .flatMap((bucket) => table[bucket] ?? [])
       .find((one) => draft.isUp(one) && !isSlow(membership, one) && !row.replicas.includes(one));
     if (added === undefined) return false;
-    const reason = `server ${added} copies a log that waits for a slow server`;
+    const reason = { kind: 'server-copies', server: added } as const;
     draft.setRow(row, withTarget(row, [...row.target, added])!, reason);
     return true;
   }
@@ -151,7 +151,7 @@ export class Regrouping {
     for (const rows of groups.values()) {
       const isThere = rows.every((row) => setOf(row.replicas) === setOf(row.target));
       if (rows.length < 2 || !isThere) continue;
-      this.draft.replaceLogs(rows, this.successorsOf(rows), 'logs are joined');
+      this.draft.replaceLogs(rows, this.successorsOf(rows), { kind: 'logs-joined' });
     }
   }
 

@@ -1,31 +1,32 @@
-import type { LogId, Ordinal } from '../../common/ids.js';
+import { ascending, type Ordinal } from '../../common/ids.js';
+import type { Usage } from '../../common/shares.js';
 import type { Heartbeat } from '../../protocol/messages.js';
+import type { NamespaceSize } from '../../protocol/namespace-sizes.js';
+import type { FailureDomains } from '../../view/failure-domains.js';
 import { copiesWanted } from '../../view/copies.js';
 import { awaitedLearners } from '../../view/slow-members.js';
 import { isDrained, isExpected, type LogRow, type Member, type View } from '../../view/view.js';
-import type { Removal } from '../commands/server-removal.js';
+import type { OperatorCommands } from '../commands/operator-commands.js';
+import type { Failover } from '../failures/failover.js';
+import type { Liveness } from '../failures/liveness.js';
+import type { NextView } from '../next-view.js';
+import type { Planner } from '../rebalance/planner.js';
+import type { RebalanceProgress } from '../rebalance/rebalance-progress.js';
 
-/** What the view leader has observed, and what its own timers and commands would do. */
-export interface Observations {
-  readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
-  /** True when the server is up in the view, and its heartbeats are not overdue. */
-  readonly isLive: (server: Ordinal) => boolean;
-  /** True when the server has contacted this view leader. */
-  readonly isHeard: (server: Ordinal) => boolean;
-  readonly isUnreachable: (server: Ordinal) => boolean;
-  /** See `Strain.isShortOfCpu`. */
-  readonly isShortOfCpu: (server: Ordinal) => boolean;
-  readonly silentMs: (server: Ordinal) => number;
-  /** Time until other servers take its place; Infinity if waiting does not lead to that. */
-  readonly replacedInMs: (server: Ordinal) => number;
-  /** Time until the log takes writes with fewer copies; Infinity likewise. */
-  readonly degradedInMs: (log: LogId) => number;
-  /** True if the log would take writes with fewer copies after a time: see `WriteFloors`. */
-  readonly mayDegrade: (row: LogRow) => boolean;
-  /** Least time for which writes wait for a server that is down, if they need it. */
-  readonly writesWaitMs: number;
-  /** Returns the answer to `server remove --dry-run`. */
-  readonly tryRemoval: (id: string) => Removal;
+/** The parts of the view leader that its status reads. */
+export interface Observed {
+  readonly now: number;
+  readonly draft: NextView;
+  readonly liveness: Liveness;
+  readonly failover: Failover;
+  readonly planner: Planner;
+  readonly change: RebalanceProgress;
+  readonly operator: OperatorCommands;
+  readonly namespaces: readonly NamespaceSize[];
+  /** Nearly full shares of the view leader's own resources. */
+  readonly usages: readonly Usage[];
+  /** Where the live view leaders run. */
+  readonly viewLeaders: readonly FailureDomains[];
 }
 
 /**
@@ -36,10 +37,12 @@ export interface Observations {
 export type LogCondition = 'dead' | 'closed' | 'readOnly' | 'stuck' | 'degraded' | 'serving';
 
 /**
- * The condition of each server and log at one moment. Counts, warnings and the state of the view
+ * The condition of each server and log at one moment. Counts, problems and the state of the view
  * change all follow from it, so they cannot contradict each other.
  */
-export class Account {
+export class ClusterCondition {
+  readonly view: View;
+  readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
   /** Servers that the cluster needs or expects, and that send no heartbeats. */
   readonly missing: readonly Member[];
   /** Logs with fewer running in-sync replicas than wanted. */
@@ -48,10 +51,10 @@ export class Account {
   readonly learning: readonly LogRow[];
   private readonly conditions: readonly (readonly [LogRow, LogCondition])[];
 
-  constructor(
-    readonly view: View,
-    readonly observed: Observations,
-  ) {
+  constructor(readonly observed: Observed) {
+    const { view } = observed.draft;
+    this.view = view;
+    this.reports = observed.liveness.reports;
     const logs = Array.from(view.logs.values());
     const replicas = new Set(logs.flatMap((row) => row.replicas));
     this.missing = Array.from(view.members.values()).filter((member) => {
@@ -66,12 +69,24 @@ export class Account {
     this.conditions = logs.map((row) => [row, this.conditionOf(row)]);
   }
 
-  /** True only on evidence: a view leader that has just started has dead servers as up. */
-  readonly isUp = (server: Ordinal): boolean =>
-    this.observed.isLive(server) && this.observed.isHeard(server);
+  /** True when the server is up in the view, and its heartbeats are not overdue. */
+  readonly isLive = (server: Ordinal): boolean => this.observed.liveness.isLive(server);
 
-  readonly runs = (server: Ordinal): boolean =>
-    this.isUp(server) || this.observed.isUnreachable(server);
+  /** True when the server has contacted this view leader. */
+  readonly isHeard = (server: Ordinal): boolean =>
+    this.observed.liveness.starts.has(server) || this.reports.has(server);
+
+  /** True when the server sends heartbeats, and cannot be reached. */
+  readonly isUnreachable = (server: Ordinal): boolean =>
+    this.observed.liveness.reachability.lost.has(server);
+
+  readonly isShortOfCpu = (server: Ordinal): boolean =>
+    this.observed.liveness.detector.delays.isShortOfCpu(server, this.observed.now);
+
+  /** True only on evidence: a view leader that has just started has dead servers as up. */
+  readonly isUp = (server: Ordinal): boolean => this.isLive(server) && this.isHeard(server);
+
+  readonly runs = (server: Ordinal): boolean => this.isUp(server) || this.isUnreachable(server);
 
   logsThatAre(...wanted: readonly LogCondition[]): LogRow[] {
     return this.conditions.flatMap(([row, condition]) => (wanted.includes(condition) ? row : []));
@@ -83,17 +98,15 @@ export class Account {
 
   /** Returns the replicas and learners of these logs that are not up, in ascending order. */
   awaitedBy(rows: readonly LogRow[]): Ordinal[] {
-    const servers = new Set(rows.flatMap(({ replicas, target }) => [...replicas, ...target]));
-    return Array.from(servers)
-      .filter((server) => !this.isUp(server))
-      .toSorted((left, right) => left - right);
+    const servers = rows.flatMap(({ replicas, target }) => [...replicas, ...target]);
+    return ascending(servers).filter((server) => !this.isUp(server));
   }
 
   private conditionOf({ log, replicas, floor }: LogRow): LogCondition {
     if (!replicas.some(this.runs)) return 'dead';
     // A server that has not compared its log since it started serves nothing yet.
     const serves = (server: Ordinal): boolean =>
-      this.isUp(server) && !this.observed.reports.get(server)?.unverified.includes(log);
+      this.isUp(server) && !this.reports.get(server)?.unverified.includes(log);
     if (!replicas.some(serves)) return 'closed';
     if (replicas.length < floor) return 'readOnly';
     if (!replicas.every(this.runs)) return 'stuck';

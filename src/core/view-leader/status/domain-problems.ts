@@ -1,17 +1,16 @@
+import type { Problem } from '../../reports/problem.js';
 import { byDomain, crowdingOf, type FailureDomains } from '../../view/failure-domains.js';
 import { candidates, type LogRow, type Member, type View } from '../../view/view.js';
 import { machineNames } from '../../view/machine-names.js';
 import { Mode } from '../../view/namespace.js';
 import { Spread } from '../../placement/spread.js';
 
-/** Most domains that a warning names. */
-const NAMED = 5;
 const LOOPBACK = /^(127\.|localhost:|\[::1\]:)/;
 
 type Kind = keyof FailureDomains;
 
 /** Effect of the loss of one domain on a log, the worst first. */
-const RISKS = ['lost', 'stopped', 'shared'] as const;
+const RISKS = ['all-copies', 'writes', 'several-copies'] as const;
 type Risk = (typeof RISKS)[number];
 
 /** The logs that run the same risk, and the domains whose loss causes it. */
@@ -25,13 +24,13 @@ interface Finding {
 }
 
 /**
- * Warns where the loss of one zone or machine loses data, stops the cluster, or takes several
+ * Finds where the loss of one zone or machine loses data, stops the cluster, or takes several
  * copies (H3). `leaders`: the live view leaders.
  *
- * One machine that only its own processes can reach gets no warning, unless its servers name
- * several zones. Nor does the one zone of servers that name none.
+ * One machine that only its own processes can reach is no problem, unless its servers name
+ * several zones. Nor is the one zone of servers that name none.
  */
-export function domainWarnings(view: View, leaders: readonly FailureDomains[]): string[] {
+export function domainProblems(view: View, leaders: readonly FailureDomains[]): Problem[] {
   const used = new Set(Array.from(view.logs.values(), copiesOf).flat());
   const holders = Array.from(view.members.values()).filter(({ ordinal }) => used.has(ordinal));
   const isSeveral = (kind: Kind): boolean => byDomain(holders, kind).size > 1;
@@ -40,22 +39,20 @@ export function domainWarnings(view: View, leaders: readonly FailureDomains[]): 
   const kinds = (['zone', 'machine'] as const).filter((kind) =>
     kind === 'zone' ? hasZones : hasMachines,
   );
-  const [leader] = kinds
-    .toReversed()
-    .flatMap((kind) => leaderWarning(view, kind, leaders, holders));
-  return [...kinds.flatMap((kind) => copyWarnings(view, kind)), ...(leader ? [leader] : [])];
+  const [leader] = kinds.toReversed().flatMap((kind) => leadersIn(view, kind, leaders, holders));
+  return [...kinds.flatMap((kind) => copiesIn(view, kind)), ...(leader ? [leader] : [])];
 }
 
 function isLocal({ address, machine }: Member): boolean {
   return machine === '' || LOOPBACK.test(address);
 }
 
-/** Servers with the copies of a log. Other warnings report replicas that are missing. */
+/** Servers with the copies of a log. Other problems cover replicas that are missing. */
 function copiesOf({ replicas, target }: LogRow): readonly number[] {
   return replicas.length === target.length ? replicas : target;
 }
 
-function copyWarnings(view: View, kind: Kind): string[] {
+function copiesIn(view: View, kind: Kind): Problem[] {
   const servers = candidates(Array.from(view.members.values()));
   const spreads: Spread[] = [];
   const findings = new Map<Risk, Finding>();
@@ -81,13 +78,10 @@ function copyWarnings(view: View, kind: Kind): string[] {
   return RISKS.flatMap((risk) => {
     const finding = findings.get(risk);
     if (finding === undefined) return [];
-    const where = named(view, kind, finding.domains);
-    const effect = {
-      lost: `loses all copies of ${finding.buckets} buckets`,
-      stopped: `stops the writes of ${finding.buckets} buckets, as too few copies would remain`,
-      shared: `takes several copies of ${finding.buckets} buckets at once`,
-    }[risk];
-    return [`the loss of ${where} ${effect}; ${remedy(view, kind, risk, finding)}`];
+    const { domains, ...facts } = finding;
+    const where = { domain: kind, names: namesOf(view, kind, domains) };
+    const hasShards = view.parameters.policy === 'shards';
+    return { kind: 'copies-in-domain', ...where, ...facts, loss: risk, hasShards };
   });
 }
 
@@ -98,35 +92,20 @@ function riskOf(view: View, row: LogRow, copies: number, most: number): Risk | n
     (one) => one.pool === pool && !one.deleted,
   );
   if (copies === 0 || (pool > 0 && users.length === 0)) return null;
-  if (most === copies) return 'lost';
+  if (most === copies) return 'all-copies';
   // Causal writes need only one replica.
   const hasFloor = pool === 0 || users.some(({ mode }) => mode !== Mode.Causal);
-  if (hasFloor && copies - most < row.floor) return 'stopped';
-  return most > 1 ? 'shared' : null;
+  if (hasFloor && copies - most < row.floor) return 'writes';
+  return most > 1 ? 'several-copies' : null;
 }
 
-function remedy({ parameters }: View, kind: Kind, risk: Risk, finding: Finding): string {
-  const hasShards = parameters.policy === 'shards';
-  if (finding.isAvoidable && !hasShards) {
-    return 'the rebalance that spreads these copies is not done: see `kvs-client rebalance status`';
-  }
-  const where = kind === 'zone' ? 'in another zone' : 'on another machine';
-  const orMove = finding.isAvoidable
-    ? ', or move a server to another shard: `kvs-client shards add-member SHARD SERVER`'
-    : '';
-  const andCopy = !hasShards && finding.copies < 3 ? ' and keep 3 replicas' : '';
-  const orLower =
-    risk === 'stopped' ? ', or write with one copy: `kvs-client settings set min-in-sync=1`' : '';
-  return `run a server ${where}${andCopy}${orMove}${orLower}`;
-}
-
-/** Warns if one domain has all live view leaders and a server, which nothing could take out. */
-function leaderWarning(
+/** Finds a domain that has all live view leaders and a server, which nothing could take out. */
+function leadersIn(
   view: View,
   kind: Kind,
   leaders: readonly FailureDomains[],
   holders: Member[],
-): string[] {
+): Problem[] {
   // A view leader without a zone is in that of the servers on its machine, if they have only one.
   const places = leaders.map((leader) => {
     const mates = holders.filter(({ machine }) => machine === leader.machine);
@@ -136,18 +115,11 @@ function leaderWarning(
   const [name = '', ...others] = byDomain(places, kind).keys();
   const mate = holders.find((holder) => holder[kind] === name);
   if (name === '' || others.length > 0 || mate === undefined) return [];
-  const who = leaders.length === 1 ? 'the only view leader' : 'all live view leaders';
-  const where = named(view, kind, new Set([name]));
-  return [
-    `the loss of ${where} stops reads and writes, because it runs ${who} and server ` +
-      `${mate.ordinal}; give the view leader a ${kind} of its own, or run a standby in another ` +
-      'place: see docs/production.md',
-  ];
+  const where = { domain: kind, names: namesOf(view, kind, [name]) };
+  return [{ kind: 'leaders-in-domain', ...where, leaders: leaders.length, server: mate.ordinal }];
 }
 
-function named({ members }: View, kind: Kind, domains: ReadonlySet<string>): string {
+function namesOf({ members }: View, kind: Kind, domains: Iterable<string>): string[] {
   const nameOf = kind === 'zone' ? String : machineNames(members.values());
-  const names = Array.from(domains, (name) => `"${nameOf(name)}"`).toSorted();
-  const more = names.length > NAMED ? ` or one of ${names.length - NAMED} more` : '';
-  return `${kind} ${names.slice(0, NAMED).join(' or ')}${more}`;
+  return Array.from(domains, (name) => nameOf(name)).toSorted();
 }

@@ -1,10 +1,10 @@
-// What `status` and refusals say about disk space (M4). Each names the figures and the remedy.
+// Finds where disk space is short, or will be (M4).
 import type { BucketId, Ordinal } from '../../common/ids.js';
-import { sizeText } from '../../common/size-text.js';
 import type { Fitted, Shortfall } from '../../placement/fit.js';
+import type { Problem } from '../../reports/problem.js';
 import { orderedBuckets, poolsOf } from '../../view/key-location.js';
 import { type Member, targetsIn } from '../../view/view.js';
-import type { DiskBudget, Volume } from '../rebalance/disk-budget.js';
+import { type DiskBudget, shortageOf, type Volume } from '../rebalance/disk-budget.js';
 import type { NextView } from '../next-view.js';
 
 /** Most servers or buckets that are named. */
@@ -14,21 +14,20 @@ const EARLY = { share: 0.25, factor: 1.5 } as const;
 /** A heavy bucket has at least these shares of the hashed data of its pool, and these sizes. */
 const HEAVY = { ofAll: 0.1, timesMean: 4, bytes: 2 ** 20, records: 100 } as const;
 
-const MORE_SPACE = 'add a server, enlarge the disks, or delete records';
-
 /** The findings about space. */
 export interface SpaceReport {
   /** Copies of buckets that should be made now, and that no server has space for. */
   readonly lackingReplicas: number;
-  /** Why these are not made; '' if there are none. */
-  readonly obstacle: string;
+  /** Why these are not made. */
+  readonly obstacle: Problem | null;
   /** Servers whose copies the others could not all rebuild. Only the largest are examined. */
   readonly irreparable: readonly Ordinal[];
   /** Servers whose disks fill much sooner than the others. */
   readonly fillingEarly: readonly Ordinal[];
-  readonly warnings: readonly string[];
+  readonly problems: readonly Problem[];
 }
 
+type EarlyDisk = Problem & { kind: 'disk-fills-early' | 'share-displaced' };
 type Volumes = ReadonlyMap<Ordinal, Volume>;
 
 /** `planned`: the part of the last plan that fits; null if all of it does. */
@@ -39,41 +38,25 @@ export function spaceReport(
 ): SpaceReport {
   const volumes = disks.volumes();
   const lackingReplicas = planned?.lacking.replicas ?? 0;
-  const obstacle = planned && lackingReplicas > 0 ? shortageText(planned.lacking, volumes) : '';
-  const losses = obstacle === '' ? irreparableLosses(draft, disks, volumes) : [];
+  const shortage = planned && lackingReplicas > 0 ? shortageOf(planned.lacking, volumes) : null;
+  const losses = shortage === null ? irreparableLosses(draft, disks, volumes) : [];
   // While copies are missing, space is short everywhere, and the shares say nothing.
-  const early = earlyDisks(draft, volumes, planned && obstacle === '' ? planned.displaced : null);
-  const [worst] = losses;
-  const warnings = [
-    obstacle && `${obstacle}; the move continues by itself once there is space`,
-    // The log identifies a warning by its first clause, and writes change which loss is the worst.
-    worst === undefined
-      ? ''
-      : 'the disks are too full to repair the loss of a server: ' +
-        `if server ${worst[0]} is lost, ${shortageText(worst[1], volumes)}`,
-    ...early.slice(0, NAMED).map(([, text]) => text),
+  const early = earlyDisks(draft, volumes, planned && shortage === null ? planned.displaced : null);
+  const problems: Problem[] = [
+    ...(shortage === null ? [] : [{ kind: 'move-lacks-space', ...shortage } as const]),
+    ...losses.slice(0, 1).map(([lost, lacking]): Problem => {
+      return { kind: 'loss-irreparable', lost, ...shortageOf(lacking, volumes) };
+    }),
+    ...early.slice(0, NAMED),
     ...heavyBuckets(draft, disks).slice(0, NAMED),
   ];
   return {
     lackingReplicas,
-    obstacle,
+    obstacle: shortage && { kind: 'copies-do-not-fit', ...shortage },
     irreparable: losses.map(([server]) => server),
-    fillingEarly: early.map(([server]) => server),
-    warnings: warnings.filter((text) => text !== ''),
+    fillingEarly: early.map(({ server }) => server),
+    problems,
   };
-}
-
-/** Says which copies do not fit, which servers lack the space, and what to do. */
-export function shortageText({ replicas, bytes, byServer }: Shortfall, volumes: Volumes): string {
-  const servers = Array.from(byServer).toSorted(([a, ofA], [b, ofB]) => ofB - ofA || a - b);
-  const named = servers.slice(0, NAMED).map(([server, lackingBytes]) => {
-    const limitBytes = Math.floor(Math.max(0, volumes.get(server)?.limitBytes ?? 0));
-    const limit = limitBytes > 0 ? `may hold ${sizeText(limitBytes)}` : 'has no space for copies';
-    return `server ${server} ${limit} and would need ${sizeText(lackingBytes)} more`;
-  });
-  if (servers.length > NAMED) named.push(`${servers.length - NAMED} more servers lack space`);
-  const what = `${replicas} replicas (${sizeText(bytes)}) do not fit on the disks`;
-  return `${what}: ${named.join(', ')}; ${MORE_SPACE}`;
 }
 
 /** Returns the servers whose copies the others have no space for, the worst first. */
@@ -114,12 +97,8 @@ function irreparableLosses(
   return losses.filter(([, one]) => one.bytes > 0).toSorted(([, a], [, b]) => b.bytes - a.bytes);
 }
 
-/** Returns the servers whose disks are too small for their weights, each with its warning. */
-function earlyDisks(
-  draft: NextView,
-  volumes: Volumes,
-  displaced: Shortfall | null,
-): [Ordinal, string][] {
+/** Returns the servers whose disks are too small for their weights. */
+function earlyDisks(draft: NextView, volumes: Volumes, displaced: Shortfall | null): EarlyDisk[] {
   const servers = draft.candidates().filter(({ ordinal }) => draft.isUp(ordinal));
   const fullnessOf = (volume: Volume): number => {
     const dueBytes = volume.servers.reduce((sum, one) => {
@@ -133,29 +112,26 @@ function earlyDisks(
     .toSorted((a, b) => a - b);
   const usual = all[(all.length - 1) >> 1] ?? 0;
   const { policy, replicaCount } = draft.parameters;
-  return servers.flatMap(({ ordinal, weight }): [Ordinal, string][] => {
+  return servers.flatMap(({ ordinal, weight }): EarlyDisk | [] => {
     const volume = volumes.get(ordinal);
     if (volume === undefined || volume.usedBytes + (displaced?.bytes ?? 0) === 0) return [];
     const fullness = fullnessOf(volume);
     const displacedBytes = displaced?.byServer.get(ordinal);
     const isEarly = fullness >= Math.max(EARLY.share, EARLY.factor * usual);
     if (!isEarly && displacedBytes === undefined) return [];
-    const what =
-      displacedBytes === undefined
-        ? `the disk of server ${ordinal} fills much sooner than the others: it is ` +
-          `${percent(fullness)} full, and the others about ${percent(usual)}`
-        : `server ${ordinal} has no space for its share: ${sizeText(displacedBytes)} are on ` +
-          'other servers instead';
     // With no more servers than replicas, each holds everything, whatever its weight.
     const takesWeight = isEarly && policy === 'ring' && servers.length > replicaCount;
     const lower = Math.max(0.01, Number(((weight * usual) / fullness).toFixed(2)));
-    const other = takesWeight ? `restart it with --weight ${lower}` : 'add a server';
-    return [[ordinal, `${what}; enlarge its disk, or ${other}`]];
+    const facts = { server: ordinal, weight: takesWeight ? lower : 0 };
+    if (displacedBytes !== undefined)
+      return { kind: 'share-displaced', bytes: displacedBytes, ...facts };
+    const percents = { percent: percent(fullness), othersPercent: percent(usual) };
+    return { kind: 'disk-fills-early', ...percents, ...facts };
   });
 }
 
-/** Warns of buckets that a hash tag has made large. Ordered namespaces have a bucket by design. */
-function heavyBuckets(draft: NextView, { census, bytesOf }: DiskBudget): string[] {
+/** Finds buckets that a hash tag has made large. Ordered namespaces have a bucket by design. */
+function heavyBuckets(draft: NextView, { census, bytesOf }: DiskBudget): Problem[] {
   const { bucketCount } = draft.parameters;
   const ordered = new Set(orderedBuckets(draft));
   return poolsOf(draft).flatMap(({ first }) => {
@@ -168,18 +144,13 @@ function heavyBuckets(draft: NextView, { census, bytesOf }: DiskBudget): string[
       .filter((bucket) => bytesOf(bucket) >= Math.max(HEAVY.bytes, share * allBytes))
       .filter((bucket) => census.get(bucket)!.records >= HEAVY.records)
       .toSorted((a, b) => bytesOf(b) - bytesOf(a))
-      .map((bucket) => {
+      .map((bucket): Problem => {
         const bytes = bytesOf(bucket);
-        const size = `${percent(bytes / allBytes)} of the data (${sizeText(bytes)})`;
-        return (
-          `bucket ${bucket} holds ${size}, and cannot be split, so adding servers does not ` +
-          'help; keys with the same hash tag share a bucket, so use more distinct tags; ' +
-          '`kvs-client locate KEY` shows the bucket of a key'
-        );
+        return { kind: 'bucket-heavy', bucket, bytes, percent: percent(bytes / allBytes) };
       });
   });
 }
 
-function percent(share: number): string {
-  return `${Math.round(100 * Math.min(1, share))} %`;
+function percent(share: number): number {
+  return Math.round(100 * Math.min(1, share));
 }

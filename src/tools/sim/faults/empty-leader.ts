@@ -50,7 +50,7 @@ export class EmptyLeader {
       });
     };
     repeat(TICK_MS, () => this.tick());
-    repeat(RETRY_MS, () => this.machine.register(NEW_SERVER, null, clock.now));
+    repeat(RETRY_MS, () => this.machine.registrar.register(NEW_SERVER, null, clock.now));
     for (const host of hosts) repeat(RETRY_MS, () => this.register(host));
   }
 
@@ -66,7 +66,7 @@ export class EmptyLeader {
       this.report('admitted a new server before the servers of the cluster could register');
     }
     if (rows.length === 0) this.isWarned = true;
-    machine.register({ ...NEW_SERVER, id: disk.id, clusterId, epoch }, null, now);
+    machine.registrar.register({ ...NEW_SERVER, id: disk.id, clusterId, epoch }, null, now);
   }
 
   private tick(): void {
