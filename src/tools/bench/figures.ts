@@ -31,7 +31,6 @@ export const FIGURES = {
   readMegabytes: 'read, MB',
   freedPercent: 'freed, % of the moved bytes',
   writtenPerByte: 'bytes written per byte',
-  writtenPerWrite: 'bytes written per write',
   diskPerByte: 'disk in use per live byte',
   leftPercent: 'disk in use, % of the peak',
   probeP50Ms: 'probe p50, ms',
@@ -40,7 +39,6 @@ export const FIGURES = {
   blockingReads: 'blocking reads',
   epochs: 'epochs',
   wrongEpochs: 'lost or repeated epochs',
-  failedReads: 'failed reads',
   failed: 'failed',
 } as const;
 export type Figure = keyof typeof FIGURES;

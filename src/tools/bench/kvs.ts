@@ -33,7 +33,6 @@ export async function startKvs(side: Side, surroundings: Surroundings): Promise<
   const options = { ...cluster.clientOptions, ...side.clientOptions };
   const client = await connectWith(checkout, options);
   defer(() => client.close({ timeoutMs: 0 }));
-  if (namespace === 'causal') await client.admin.namespaces.create(namespace, { kind: 'causal' });
   if (namespace === 'ordered') {
     await client.admin.namespaces.create(namespace, { kind: 'ordered', history: HISTORY });
   }

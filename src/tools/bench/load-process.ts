@@ -49,10 +49,7 @@ async function open(target: Target): Promise<WorkloadStore> {
   if ('valkeyPort' in target) return valkeyStore(target.valkeyPort);
   const { checkout, options, namespace } = target;
   const client = await connectWith(checkout, options);
-  if (namespace === undefined) return client;
-  if (namespace === 'ordered') return client.namespace(namespace);
-  // A session lacks some methods of a store, so a scenario gives it only the mixes that it serves.
-  return client.namespace(namespace, { kind: 'causal' }).session() as unknown as WorkloadStore;
+  return namespace === undefined ? client : client.namespace(namespace);
 }
 
 async function load(target: Target, turn: Turn, index: number): Promise<Report> {

@@ -18,7 +18,7 @@ const DOCS = join(ROOT, 'docs');
 const FILE = join(DOCS, 'benchmarks/results.json');
 /** What the scenarios of the page need. A missing one should not show only after an hour. */
 const PROGRAMS =
-  'etcd go redis-server h2load valkey-server postgres initdb strace ip kube-apiserver minio';
+  'etcd go valkey-server postgres initdb strace ip kube-apiserver';
 
 function note(line: string): void {
   process.stderr.write(`${line}\n`);

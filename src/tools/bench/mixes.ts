@@ -5,7 +5,6 @@ const UNIFORM = { by: 'zipf', exponent: 0 } as const;
 export const READ: Mix = { ...READS, about: 'reads', skew: UNIFORM };
 export const WRITE: Mix = { ...UPDATES, about: 'writes', skew: UNIFORM };
 export const MIXED: Mix = { ...YCSB[0]!, about: 'half reads, half writes', skew: UNIFORM };
-export const ADD: Mix = { ...WRITE, about: 'adds', shares: [[RequestKind.Add, 1]] };
 export const SCAN: Mix = {
   ...READ,
   about: 'scans of 100 records',

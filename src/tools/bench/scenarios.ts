@@ -1,7 +1,6 @@
 // Everything that `make bench` measures. To measure more, add a row.
 import { count } from '../../cli/output.js';
 import { type Mix, YCSB } from '../../cli/workload/mix.js';
-import { BACKUPS } from './backups.js';
 import { BULLMQ } from './bullmq.js';
 import { CACHES } from './caches.js';
 import { COLD } from './cold.js';
@@ -11,8 +10,7 @@ import { LARGE } from './large/beyond-memory.js';
 import { CAPACITY } from './large/capacity.js';
 import { LARGE_ETCD } from './large/etcd-store.js';
 import { MOVES } from './large/moves.js';
-import { OVERWRITES } from './large/overwrites.js';
-import { ADD, MIXED, READ, SCAN, transactions, WRITE } from './mixes.js';
+import { MIXED, READ, SCAN, transactions, WRITE } from './mixes.js';
 import { PACKAGES } from './packages.js';
 import { PRODUCTION } from './production/measure.js';
 import type { Scenario } from './runner.js';
@@ -20,7 +18,7 @@ import { SCALE_OUT } from './scale-out.js';
 import { SOCKET_IO } from './socket-io.js';
 import type { Load } from './system.js';
 import { CALLERS, LIVE_BYTES, VALUES } from './values.js';
-import { BUSY, OUTAGES, WEATHER } from './weather/measure.js';
+import { OUTAGES, WEATHER } from './weather/measure.js';
 
 /** Returns one load for each number of operations in flight. */
 function at(mix: Mix, ...inFlight: number[]): Load[] {
@@ -134,11 +132,6 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
     sides: [{ name: '3 servers', records: 1_000_000 }],
     events: [ADD_SERVER, DRAIN_SERVER],
   },
-  records: {
-    title: 'More records',
-    sides: [{ name: '1,000,000 records', records: 1_000_000 }, { name: '10,000 records' }],
-    loads: [...at(READ, 1000), ...at(WRITE, 1000)],
-  },
   transactions: {
     title: 'Conflicting transactions',
     // Three servers share one log. With six, a transaction may need two-phase commit.
@@ -152,21 +145,6 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
     title: 'Ordered namespaces',
     sides: [{ name: 'ordered', namespace: 'ordered' }, { name: 'hashed' }],
     loads: [...at(READ, 64), ...at(SCAN, 64), ...at(WRITE, 1000, 64)],
-  },
-  causal: {
-    title: 'Causal namespaces',
-    sides: [{ name: 'causal', namespace: 'causal' }, { name: 'strong' }],
-    loads: [{ name: 'writes, 64 clients', mix: WRITE, inFlight: 64, clients: 64 }, ...at(WRITE, 1)],
-  },
-  hot: {
-    title: 'One hot key',
-    // The CPU time of an operation must not grow with the number in flight.
-    sides: [{ name: 'ordered', namespace: 'ordered' }, { name: 'hashed' }],
-    loads: [
-      ...at(ADD, 100, 500, 2000),
-      { name: 'adds, 500 clients', mix: ADD, inFlight: 500, clients: 500 },
-      ...at(WRITE, 500),
-    ].map((load) => ({ ...load, records: 1 })),
   },
   order: {
     title: 'The order of calls',
@@ -185,12 +163,6 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
     sides: [{ name: 'TLS', hasTls: true }, { name: 'plain' }],
     loads: [...at(READ, 64), ...at(WRITE, 64)],
   },
-  ycsb: {
-    title: 'The workloads of YCSB',
-    // Keys are drawn with the skew that YCSB defines. 64 operations are in flight.
-    sides: [{ name: 'kvs' }],
-    loads: YCSB.map((mix) => ({ name: `${mix.name}: ${mix.about}`, mix, inFlight: 64 })),
-  },
 };
 
 export const SCENARIOS: Readonly<Record<string, Scenario>> = {
@@ -199,7 +171,6 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   bullmq: BULLMQ,
   'socket-io': SOCKET_IO,
   values: VALUES,
-  overwrites: OVERWRITES,
   production: PRODUCTION,
   large: LARGE,
   capacity: CAPACITY,
@@ -207,8 +178,6 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   cold: COLD,
   weather: WEATHER,
   outages: OUTAGES,
-  busy: BUSY,
   moves: MOVES,
-  backups: BACKUPS,
   packages: PACKAGES,
 };

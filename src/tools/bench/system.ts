@@ -16,7 +16,7 @@ export interface Side {
   /** Number of kvs servers. Default 3. */
   readonly servers?: number;
   /** Default: the namespace `default`. */
-  readonly namespace?: 'ordered' | 'causal';
+  readonly namespace?: 'ordered';
   readonly hasTls?: boolean;
   /** Further options of the kvs library. */
   readonly clientOptions?: Pick<BenchOptions, 'callOrder' | 'timeoutMs' | 'hasDefaultTimeout'>;
@@ -32,7 +32,7 @@ export interface Load {
   readonly inFlight: number;
   /** Number of client processes. Default 1. */
   readonly processes?: number;
-  /** Number of clients or causal sessions of the kvs library, in all processes. Default 1. */
+  /** Number of clients of the kvs library, in all processes. Default 1. */
   readonly clients?: number;
   /** Number of records that the load uses. Default: all of the side. More are added for good. */
   readonly records?: number;

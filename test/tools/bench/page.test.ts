@@ -36,7 +36,7 @@ function rowOf(row: string, sides: Record<string, Figures>): Sample[] {
 }
 
 function resultOf(commit: string, ...rows: string[]): Result {
-  const sides = { default: { perSecond: 60 }, '`callOrder: false`': { perSecond: 90 } };
+  const sides = { kvs: { perSecond: 60 }, Valkey: { perSecond: 90 } };
   const samples = rows.flatMap((row) => rowOf(row, sides));
   return { date: '2026-01-02', commit, machine: 'm', programs: ['p'], extent: '1 round', samples };
 }
@@ -61,10 +61,10 @@ describe('`make bench BENCH=page` has written', () => {
 
 test('a new result replaces only its rows, and the page names the source of each row', () => {
   const former = [resultOf('aaa', 'one', 'two'), resultOf('bbb', 'three')];
-  const page = pageOf({ order: withRowsOf(resultOf('ccc', 'two', 'three'), former) });
+  const page = pageOf({ caches: withRowsOf(resultOf('ccc', 'two', 'three'), former) });
   expect(page.match(/^## .*|2026.*\)/gm)).toEqual([
     '## Where kvs loses',
-    '## The order of calls',
+    '## Cache workloads beside Valkey',
     '2026-01-02, commit aaa, machine 1; 1 round; p (one)',
     '2026-01-02, commit ccc, machine 1; 1 round; p (two, three)',
     '## Machines',
@@ -157,14 +157,11 @@ describe('the README', () => {
       secondsOf('outages', 'machines', 'withoutEtcdLeaderMs'),
     );
     const seconds = Math.round(failover) === 1 ? 'a second' : `${failover.toFixed(1)} s`;
-    const order = ratios('order', '`callOrder: false`', /^Zipf/);
-    const lost = Math.round(100 * (1 - Math.min(...order)));
     return [
       ...times(/^writes, 64 in flight/, 'durable writes'),
       ...times(/^reads, 64 in flight/, 'linearizable reads of etcd'),
       ...EXTENTS,
       `unavailable for about ${seconds}`,
-      ...(order.length > 0 ? [`costs up to ${lost} % of throughput`] : []),
     ];
   }
 

@@ -7,8 +7,6 @@ test.each([
   [{ failed: 0, longestMs: 4000 }, []],
   [{ failed: 2 }, ['2 failed operations']],
   [{ failed: 0, wrongEpochs: 2 }, ['2 lost or repeated epochs']],
-  [{ failed: 2, failedReads: 0, epochs: 20 }, []],
-  [{ failed: 5, failedReads: 2, epochs: 21 }, ['2 failed operations', '21 epochs']],
 ])('the figures %j have the faults %j', (figures, faults) => {
   expect(faultsOf(figures)).toEqual(faults);
 });

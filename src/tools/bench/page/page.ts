@@ -22,7 +22,7 @@ settings, and
 ${count(RECORDS)} uniformly drawn keys of ${KEY_BYTES} bytes with values of ${VALUE_BYTES} bytes.
 The systems take turns. Figures and ratios are medians of the rounds, with their range in brackets.
 
-\`make bench BENCH=show ARGS=peers\` prints all [saved figures](benchmarks/results.json) of
+\`make bench BENCH=show ARGS=millions\` prints all [saved figures](benchmarks/results.json) of
 a section.
 \`make bench BENCH=all\` [measures everything again](../CONTRIBUTING.md#measuring).`;
 

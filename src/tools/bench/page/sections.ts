@@ -77,28 +77,11 @@ and is restarted before its reads. The files fit in memory.`,
 /** By the name of the scenario, in the order of the page and of `make bench BENCH=all`. */
 export const SECTIONS: Readonly<Record<string, Section>> = {
   ...LEADING,
-  peers: {
-    notes: `All records are cached, so these are the highest rates. The unary rows make one gRPC
-call for each operation, as clients in other languages do. Redis has \`appendfsync always\`, and
-\`WAIT 2\` follows each \`SET\`.`,
-    charts: [
-      { name: 'reads', title: 'Reads', figure: 'perSecond', rows: /reads/ },
-      { name: 'writes', title: 'Writes', figure: 'perSecond', rows: /^(?:unary )?writes/ },
-    ],
-    others: ['etcd', 'Redis'],
-    compared: ['perSecond', 'p99Ms'],
-  },
-  order: {
-    notes: `Calls of one client on one key [keep their order](nodejs.md#the-order-of-calls), so
-a read of a hot key waits for the write before it. The skewed loads are YCSB's A and B.`,
-    table: ['perSecond'],
-    others: ['`callOrder: false`'],
-  },
   caches: {
     notes: `Sizes, skew and times to live are those of
 [Twitter's cache clusters](https://github.com/twitter/cache-trace) (Yang, Yue and Rashmi, OSDI 2020;
-CC BY 4.0), with 32 callers. Valkey is set up as Redis above, with a client in Node.js. Its reads
-can return a write that no replica has yet.`,
+CC BY 4.0), with 32 callers. Valkey has \`appendfsync always\`, two replicas for which each write
+waits, and a client in Node.js. Its reads can return a write that no replica has yet.`,
     table: ['perSecond'],
     others: ['Valkey'],
   },
@@ -117,19 +100,6 @@ kvs delivers a message when three servers have flushed it. Valkey has \`appendfs
 replicas, for which its adapter does not wait.`,
     table: ['perSecond', 'p50Ms'],
     others: ['Valkey'],
-  },
-  values: {
-    notes: `32 callers overwrite up to 64 MiB of random values. Disk space is that of the fullest
-replica, without the write-ahead log and the file \`reserve\`. etcd is not defragmented.`,
-    table: ['serverMicroseconds', 'diskPerByte'],
-    compared: ['serverMicroseconds', 'writtenPerByte', 'diskPerByte', 'leftPercent'],
-    others: ['etcd'],
-  },
-  cold: {
-    notes: `Each read of a table or a value file is delayed by 1 ms. A server has 64 MiB of memory
-for 245 MB of values, which have 4 KiB unless stated. Half of a mixed load are writes. The probe is
-another client, which reads and writes cached keys.`,
-    table: ['perSecond', 'probeP99Ms', 'blockingReads', 'failed'],
   },
   scans: {
     notes: '32 callers read consecutive keys among 1,000,000, which are hashed in kvs.',
@@ -164,11 +134,5 @@ a slow one is taken out. A replica whose delays are below \`--slow-after\` stays
     notes: `The same load runs on three network namespaces, each with a server and a view leader. In
 turns, one is killed or cut off. In the first row it may also have the leader of the view's etcd.`,
     table: ['writeP99Ms', 'longestMs', 'withoutEtcdLeaderMs', 'failed'],
-  },
-  backups: {
-    notes: `The values are random and have 64 KiB. A plain copy is one request of the same S3
-library. A restore downloads the backup twice, because it checks it first. A cut resets the
-connection. The memory is that of \`kvs-client\`.`,
-    table: ['seconds', 'megabytesPerSecond', 'memoryMiB'],
   },
 };

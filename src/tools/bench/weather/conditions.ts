@@ -2,17 +2,14 @@ import { readFileSync } from 'node:fs';
 import process from 'node:process';
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { connect } from '../../../client/index.js';
 import { AdvertisedRelay } from '../../harness/relay.js';
-import { besideBusyLoops } from '../../harness/busy-loops.js';
 import type { Figures } from '../figures.js';
-import { clock, finish, need, noteEpochs, type Trial, warmLoad } from './trial.js';
+import { clock, finish, need, type Trial, warmLoad } from './trial.js';
 import type { Third, Trio, Victim } from './trios.js';
 
 /** The load runs before the fault begins, so that the fault meets operations in flight. */
 const LEAD_MS = 200;
 const LINK_DELAY_MS = 750;
-const BUSY_CALLERS = 256;
 /** The log of kvs is opened with `O_DSYNC`, so its writes are its flushes. */
 const FLUSHES = 'fsync,fdatasync,pwrite64,pwritev';
 /**
@@ -87,31 +84,6 @@ export async function underCondition(
   begin(victim, { trial, trio, third });
   await pause(seconds * 1000);
   return finish(trial, load);
-}
-
-export interface Busy {
-  /** Number of processes. */
-  readonly busy: number;
-  readonly minutes: number;
-}
-
-/** Measures full load on kvs beside processes that want all of the CPU. */
-export async function besideBusy(trial: Trial, { busy, minutes }: Busy): Promise<Figures> {
-  const cluster = trial.create();
-  await cluster.start(3);
-  noteEpochs(trial, [cluster.leader]);
-  await cluster.settled(3);
-  const client = await connect(cluster.clientOptions);
-  trial.defer(() => client.close({ timeoutMs: 0 }));
-  const load = await warmLoad(trial, client);
-  const before = await cluster.status();
-  const operations = await besideBusyLoops(busy, () =>
-    load.saturate(BUSY_CALLERS, minutes * 60_000),
-  );
-  const epochs = (await cluster.status()).epoch - before.epoch;
-  const { failed = 0 } = await finish(trial, load);
-  const failedReads = load.samples.filter((one) => one.hasFailed && !one.isWrite).length;
-  return { failed, failedReads, epochs, perSecond: operations / (minutes * 60) };
 }
 
 /** Stops and continues a process in turns until the end of the trial. */

@@ -1,18 +1,14 @@
-import { availableParallelism } from 'node:os';
-
 import { wholeNumber } from '../../../cli/options.js';
 import type { Figures } from '../figures.js';
 import { etcdVersion, versionOf } from '../machine.js';
 import type { Sample } from '../results.js';
 import { ONLY, option, type Runner, type Scenario } from '../runner.js';
-import { besideBusy, type Busy, CONDITIONS, underCondition } from './conditions.js';
+import { CONDITIONS, underCondition } from './conditions.js';
 import { loseMachines, loseStore } from './outages.js';
 import type { Trial } from './trial.js';
 import { startEtcd, startKvs } from './trios.js';
 
 const API = 'kube-apiserver';
-/** More epochs beside busy processes mean that healthy servers are evicted. */
-const MOST_EPOCHS = 20;
 
 export const WEATHER: Scenario<{ seconds: number }> = {
   title: 'When one machine is slow or gone',
@@ -66,21 +62,6 @@ export const OUTAGES: Scenario<{ kills: number; seconds: number }> = {
   },
 };
 
-export const BUSY: Scenario<Busy> = {
-  title: 'Full load beside busy processes',
-  rounds: 1,
-  options: [
-    option('--minutes <n>', 'of the load', Number, 10),
-    option('--busy <n>', 'busy processes', wholeNumber(0, 10_000), 4 * availableParallelism()),
-  ],
-  extentOf: ({ minutes, busy }) => `${minutes} min beside ${busy} processes`,
-  async measure(runner, settings) {
-    for (const [round, side] of runner.inTurns(['kvs'])) {
-      await inTrial(runner, { row: 'busy', side, round }, (trial) => besideBusy(trial, settings));
-    }
-  },
-};
-
 /** Measures one sample on a new cluster. */
 async function inTrial(
   runner: Runner,
@@ -92,12 +73,9 @@ async function inTrial(
   runner.add({ ...place, figures, faults: faultsOf(figures) }, { mayFail: place.side === 'etcd' });
 }
 
-/** Only the load beside busy processes counts failed reads apart, because its writes may fail. */
-export function faultsOf(figures: Figures): string[] {
-  const { failed = 0, failedReads = failed, wrongEpochs = 0, epochs = 0 } = figures;
+export function faultsOf({ failed = 0, wrongEpochs = 0 }: Figures): string[] {
   return [
-    ...(failedReads > 0 ? [`${failedReads} failed operations`] : []),
+    ...(failed > 0 ? [`${failed} failed operations`] : []),
     ...(wrongEpochs > 0 ? [`${wrongEpochs} lost or repeated epochs`] : []),
-    ...(epochs > MOST_EPOCHS ? [`${epochs} epochs`] : []),
   ];
 }
