@@ -100,11 +100,10 @@ export function threeDigits(value: number): string {
   return value >= 100 ? count(Math.round(value)) : String(Number(value.toPrecision(3)));
 }
 
-/** Formats the median of the ratios of the rounds, with their range. Empty without any. */
-export function ratiosText(ratios: readonly number[]): string {
-  if (ratios.length === 0) return '';
-  const [least, median, most] = [0, 0.5, 1].map((share) => threeDigits(quantile(ratios, share)));
-  return `**${median}×**${ratios.length > 1 ? ` (${least}–${most})` : ''}`;
+/** Formats a ratio, with the range of those of all rounds. */
+export function ratiosText(shown: number, rounds: readonly number[]): string {
+  const [least, most] = [0, 1].map((share) => threeDigits(quantile(rounds, share)));
+  return `**${threeDigits(shown)}×**${rounds.length > 1 ? ` (${least}–${most})` : ''}`;
 }
 
 /** Unit of CPU times in `/proc`. */

@@ -29,9 +29,11 @@ export interface Occasion {
 
 export function occasion(): Occasion {
   const { type } = statfsSync(tmpdir());
+  // The rest of the release names a build, which no reader can obtain.
+  const kernel = release().split('.', 2).join('.');
   const machine =
     `${cpus()[0]?.model}, ${cpus().length} cores for all processes, ` +
-    `${size(totalmem())} of memory, ${distribution()}, Linux ${release()}, ` +
+    `${size(totalmem())} of memory, ${distribution()}, Linux ${kernel}, ` +
     `data on ${FILE_SYSTEMS[type] ?? type.toString(16)}`;
   return { date: new Date().toISOString().slice(0, 10), commit: commit(), machine };
 }

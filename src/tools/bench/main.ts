@@ -17,8 +17,7 @@ import { need } from './weather/trial.js';
 const DOCS = join(ROOT, 'docs');
 const FILE = join(DOCS, 'benchmarks/results.json');
 /** What the scenarios of the page need. A missing one should not show only after an hour. */
-const PROGRAMS =
-  'etcd go valkey-server postgres initdb strace ip kube-apiserver';
+const PROGRAMS = 'etcd go valkey-server postgres initdb strace ip kube-apiserver';
 
 function note(line: string): void {
   process.stderr.write(`${line}\n`);
@@ -55,7 +54,7 @@ for (const [name, { title, rounds = 3, options, statedOptions = [] }] of Object.
   const command = program
     .command(name)
     .description(title)
-    .option('--rounds <n>', 'turns of each side; tables show medians', wholeNumber(1, 1000), rounds)
+    .option('--rounds <n>', 'turns of each side', wholeNumber(1, 1000), rounds)
     .option('--keep', 'keep the logs and the data of all processes');
   for (const one of options) command.addOption(one);
   // The page describes the default settings.

@@ -82,10 +82,35 @@ export function ratiosOf(samples: readonly Sample[], cell: Cell, other: string):
     .filter((ratio) => Number.isFinite(ratio));
 }
 
-/** Returns the median of `ratiosOf`; undefined if no round has both sides. */
+/**
+ * Returns the figure that tables and charts show. All sides of a row show the same round, so that
+ * each ratio is the quotient of the figures beside it. That is the round of the median ratio, or
+ * with more than two sides the one whose ratios are nearest to their medians.
+ */
+export function shownValueOf(samples: readonly Sample[], cell: Cell): number | undefined {
+  const own = byRound(samples, cell);
+  const sides = namesIn(samples, 'side').map((side) => byRound(samples, { ...cell, side }));
+  const measured = sides.filter(({ size }) => size > 0);
+  const rounds = Array.from(own.keys()).filter((round) => measured.every((one) => one.has(round)));
+  if (cell.figure === 'failed' || measured.length < 2 || rounds.length === 0) {
+    return valueOf(samples, cell);
+  }
+  const pairs = measured.flatMap((a, at) => measured.slice(at + 1).map((b) => [a, b] as const));
+  const distanceOf = (round: number): number =>
+    pairs.reduce((sum, [a, b]) => {
+      const ratioIn = (one: number): number => a.get(one)! / b.get(one)!;
+      // A figure of zero in all rounds gives NaN, and prefers no round.
+      return sum + (Math.abs(Math.log(ratioIn(round) / quantile(rounds.map(ratioIn), 0.5))) || 0);
+    }, 0);
+  const [typical] = rounds.toSorted((a, b) => distanceOf(a) - distanceOf(b) || a - b);
+  return own.get(typical!);
+}
+
+/** Divides the shown figure by that of the side `other`; undefined if there is no quotient. */
 export function ratioOf(samples: readonly Sample[], cell: Cell, other: string): number | undefined {
-  const ratios = ratiosOf(samples, cell, other);
-  return ratios.length > 0 ? quantile(ratios, 0.5) : undefined;
+  const of = (side: string): number => shownValueOf(samples, { ...cell, side }) ?? Number.NaN;
+  const ratio = of(cell.side) / of(other);
+  return Number.isFinite(ratio) ? ratio : undefined;
 }
 
 function byRound(samples: readonly Sample[], { row, side, figure }: Cell): Map<number, number> {

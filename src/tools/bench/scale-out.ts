@@ -10,13 +10,13 @@ import { internals } from '../../client/internal.js';
 import { isSlow } from '../../core/view/slow-members.js';
 import { isUp } from '../../core/view/view.js';
 import { CpuCell } from '../harness/cpu-cell.js';
-import { errorsOf, figuresOf, loopCpuMs, ratiosText } from './figures.js';
+import { errorsOf, figuresOf, loopCpuMs } from './figures.js';
 import { type KvsSystem, startKvs } from './kvs.js';
 import { READ, transactions, WRITE } from './mixes.js';
-import { namesIn, ratiosOf, type Sample } from './results.js';
+import { namesIn, type Sample } from './results.js';
 import { ONLY, option, type Runner, type Scenario, type Settings } from './runner.js';
 import type { Surroundings } from './system.js';
-import { markdown } from './tables.js';
+import { markdown, ratioText } from './tables.js';
 
 /** `cores`: the limit of each loop. `warmUp`: its share of the warm-up. */
 interface Row {
@@ -216,10 +216,8 @@ function summaryOf(samples: readonly Sample[]): string | undefined {
   const [first = '', ...sides] = namesIn(samples, 'side');
   if (sides.length === 0) return undefined;
   const lines = namesIn(samples, 'row').map((row) => {
-    const ratios = sides.map((side) =>
-      ratiosOf(samples, { row, side, figure: 'perSecond' }, first),
-    );
-    return [row, ...ratios.map(ratiosText)];
+    const cells = sides.map((side) => ({ row, side, figure: 'perSecond' as const }));
+    return [row, ...cells.map((cell) => ratioText(samples, cell, first))];
   });
   return markdown([[`peak rate ÷ ${first}`, ...sides], ...lines], 1);
 }

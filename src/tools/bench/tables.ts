@@ -1,6 +1,6 @@
 // Tables of samples, in Markdown.
 import { type Figure, FIGURES, ratiosText, threeDigits } from './figures.js';
-import { type Cell, namesIn, ratiosOf, type Sample, valueOf } from './results.js';
+import { type Cell, namesIn, ratioOf, ratiosOf, type Sample, shownValueOf } from './results.js';
 
 const ALL = Object.keys(FIGURES) as Figure[];
 
@@ -19,8 +19,8 @@ export function tableByFigure(samples: readonly Sample[], wanted: readonly Figur
     return present.map((side, index) => {
       const cells = figures.map((figure) => cellText(own, { row, side, figure }));
       const figure = figures[cells.findIndex((cell) => cell !== '')]!;
-      const ratios = side === first ? [] : ratiosOf(own, { row, side: first, figure }, side);
-      return [index === 0 ? row : '', ...ifSeveral(side, ratiosText(ratios)), ...cells];
+      const ratio = side === first ? '' : ratioText(own, { row, side: first, figure }, side);
+      return [index === 0 ? row : '', ...ifSeveral(side, ratio), ...cells];
     });
   });
   const head = ['', ...ifSeveral('', `${first} ÷ this`), ...figures.map((name) => FIGURES[name])];
@@ -44,7 +44,7 @@ export function tableBySide(
     const own = namesIn(having, 'row').map((row) => [
       row,
       ...sides.map((side) => cellText(having, { row, side, figure })),
-      ...others.map((other) => ratiosText(ratiosOf(having, { row, side: first, figure }, other))),
+      ...others.map((other) => ratioText(having, { row, side: first, figure }, other)),
     ]);
     if (part === 0) return [[FIGURES[figure], ...columns], ...own];
     return own.length > 0 ? [[`**${FIGURES[figure]}**`, ...columns.map(() => '')], ...own] : [];
@@ -59,6 +59,12 @@ export function markdown([head = [], ...lines]: readonly string[][], textColumns
 }
 
 export function cellText(samples: readonly Sample[], cell: Cell): string {
-  const value = valueOf(samples, cell);
+  const value = shownValueOf(samples, cell);
   return value === undefined ? '' : threeDigits(value);
+}
+
+/** Formats the ratio of a cell to the side `other`. Empty if either has no figure. */
+export function ratioText(samples: readonly Sample[], cell: Cell, other: string): string {
+  const ratio = ratioOf(samples, cell, other);
+  return ratio === undefined ? '' : ratiosText(ratio, ratiosOf(samples, cell, other));
 }

@@ -24,6 +24,7 @@ import {
   valueOf,
   withRowsOf,
 } from '../../../src/tools/bench/results.js';
+import { tableBySide } from '../../../src/tools/bench/tables.js';
 
 const SAVED = readResults(join(ROOT, 'docs/benchmarks/results.json'));
 
@@ -104,6 +105,29 @@ test('the first section has the throughput by the number of servers, and its rat
     '| set | **2×** |',
     '| setr of random keys | **0.5×** |',
   ]);
+});
+
+test.each<[string, Record<string, number[]>, string]>([
+  ['the median ratio', { kvs: [12, 16, 11], Valkey: [6, 5, 3] }, '16 | 5 | **3.2×** (2–3.67)'],
+  [
+    'the ratios that are nearest to their medians',
+    { kvs: [10, 20, 30], PostgreSQL: [10, 10, 5], Valkey: [10, 5, 10] },
+    '20 | 10 | 5 | **2×** (1–6) | **4×** (1–4)',
+  ],
+])('a line shows the figures of the round with %s', (_, rates, cells) => {
+  const samples = Object.entries(rates).flatMap(([side, all]) =>
+    all.map((perSecond, round) => ({ row: 'jobs', side, round, figures: { perSecond } })),
+  );
+  const others = Object.keys(rates).slice(1);
+  expect(tableBySide(samples, ['perSecond'], others)).toContain(`| jobs | ${cells} |`);
+});
+
+test('the headline has the figures of its table, whose quotient is its ratio', () => {
+  const page = pageOf(SAVED);
+  const line = /^\| writes, 64 in flight \| (\S+) \| (\S+) \| \*\*([\d.]+)×/m.exec(page)!;
+  const [kvs = 0, etcd = 0, ratio] = line.slice(1).map((text) => Number(text.replace(',', '')));
+  expect(Number(threeDigits(kvs / etcd))).toBe(ratio);
+  expect(page).toMatch(RegExp(`\\*\\*${line[1]} writes/s.*\\n.*\\[${ratio} times`));
 });
 
 test('a loss is a lower throughput or a higher cost, by more than the noise', () => {

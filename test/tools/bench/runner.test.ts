@@ -128,7 +128,7 @@ test('a scenario that throws or measures nothing has no result, and is cleaned u
   expect(empty).toEqual({ result: null, failures: ['all: no row was measured'] });
 });
 
-test('a table has medians, the ratios of the rounds, and the sum of the failures', () => {
+test('a table has the round of the median ratio, the range of all, and the sum of the failures', () => {
   const rates = { kvs: [500, 4000, 300], etcd: [100, 500, 200] };
   const samples = Object.entries(rates).flatMap(([side, all]) =>
     all.map((perSecond, round) => {
@@ -139,6 +139,6 @@ test('a table has medians, the ratios of the rounds, and the sum of the failures
     '|  |  | kvs ÷ this | ops/s | failed |',
     '| --- | --- | --: | --: | --: |',
     '| writes | kvs |  | 500 | 2 |',
-    '|  | etcd | **5×** (1.5–8) | 200 | 2 |',
+    '|  | etcd | **5×** (1.5–8) | 100 | 2 |',
   ]);
 });

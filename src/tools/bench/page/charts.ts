@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { FIGURES, isMoreBetter, threeDigits } from '../figures.js';
 import { ROOT } from '../machine.js';
-import { namesIn, ratioOf, type Sample, valueOf } from '../results.js';
+import { namesIn, ratioOf, type Sample, shownValueOf } from '../results.js';
 import type { Section } from './sections.js';
 
 /** The colours of the console. Each has a background, because a page's theme may be the other. */
@@ -49,7 +49,7 @@ export function chartsOf({ charts = [] }: Section, all: readonly Sample[]): Char
     const sides = namesIn(samples, 'side').map((side) => {
       const values = rows.map((row) => {
         const cell = { row, side, figure };
-        return isRelative ? ratioOf(samples, cell, samples[0]!.side) : valueOf(samples, cell);
+        return isRelative ? ratioOf(samples, cell, samples[0]!.side) : shownValueOf(samples, cell);
       });
       return { name: side, values };
     });

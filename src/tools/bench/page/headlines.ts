@@ -1,6 +1,6 @@
 // The three figures with which docs/benchmarks.md begins.
 import { type Figure, threeDigits } from '../figures.js';
-import { ratioOf, type Results, samplesOf, valueOf } from '../results.js';
+import { ratioOf, type Results, samplesOf, shownValueOf } from '../results.js';
 import { SCENARIOS } from '../scenarios.js';
 
 /** Returns the link to the section of a scenario. */
@@ -12,7 +12,7 @@ export function anchorOf(scenario: string): string {
 /** Returns a list in Markdown. It leaves out a line whose results are missing. */
 export function headlinesOf(results: Results): string {
   const of = (scenario: string, row: string, side: string, figure: Figure): number =>
-    valueOf(samplesOf(results, scenario), { row, side, figure }) ?? NaN;
+    shownValueOf(samplesOf(results, scenario), { row, side, figure }) ?? NaN;
 
   const writes = { row: 'writes, 64 in flight', side: 'kvs', figure: 'perSecond' } as const;
   const rate = threeDigits(of('millions', writes.row, writes.side, writes.figure));

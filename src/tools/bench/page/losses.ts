@@ -1,6 +1,6 @@
 // Finds the losses of kvs in the results, so that no person selects them.
-import { type Figure, FIGURES, isMoreBetter, quantile, ratiosText } from '../figures.js';
-import { namesIn, ratiosOf, type Sample } from '../results.js';
+import { type Figure, FIGURES, isMoreBetter, ratiosText } from '../figures.js';
+import { namesIn, ratioOf, ratiosOf, type Sample } from '../results.js';
 import { cellText } from '../tables.js';
 import type { Section } from './sections.js';
 
@@ -19,18 +19,17 @@ export function lossesOf(section: Section, samples: readonly Sample[]): string[]
 
 function lossOf(samples: readonly Sample[], figure: Figure, other: string): string[][] {
   const sides = namesIn(samples, 'side').filter((side) => side !== other && !PEERS.has(side));
+  const factorOf = (ratio: number): number => (isMoreBetter(figure) ? 1 / ratio : ratio);
   const cases = namesIn(samples, 'row')
     .flatMap((row) => sides.map((side) => ({ row, side, figure })))
-    .map((cell) => {
-      const ratios = ratiosOf(samples, cell, other);
-      const factors = isMoreBetter(figure) ? ratios.map((ratio) => 1 / ratio) : ratios;
-      return { cell, factors, median: quantile(factors, 0.5) };
-    })
-    .filter(({ factors }) => factors.length > 0);
-  const lost = cases.filter(({ median }) => median > 1 + LOSS_PERCENT / 100);
-  const [worst] = lost.toSorted((a, b) => b.median - a.median);
+    .flatMap((cell) => {
+      const ratio = ratioOf(samples, cell, other);
+      return ratio === undefined ? [] : { cell, factor: factorOf(ratio) };
+    });
+  const lost = cases.filter(({ factor }) => factor > 1 + LOSS_PERCENT / 100);
+  const [worst] = lost.toSorted((a, b) => b.factor - a.factor);
   if (worst === undefined) return [];
-  const { cell, factors } = worst;
+  const { cell, factor } = worst;
   return [
     [
       FIGURES[figure],
@@ -38,7 +37,7 @@ function lossOf(samples: readonly Sample[], figure: Figure, other: string): stri
       sides.length > 1 ? `${cell.row}, ${cell.side}` : cell.row,
       cellText(samples, cell),
       cellText(samples, { ...cell, side: other }),
-      ratiosText(factors),
+      ratiosText(factor, ratiosOf(samples, cell, other).map(factorOf)),
     ],
   ];
 }

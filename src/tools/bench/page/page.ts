@@ -20,7 +20,9 @@ figures only within a section. \`kvs-client bench\` measures your own cluster.`;
 const METHOD = `Unless a section says otherwise, each system has three members with default
 settings, and
 ${count(RECORDS)} uniformly drawn keys of ${KEY_BYTES} bytes with values of ${VALUE_BYTES} bytes.
-The systems take turns. Figures and ratios are medians of the rounds, with their range in brackets.
+The systems take turns. A line that compares them shows one round: that of the median ratio, or
+with several ratios the one nearest to their medians. Brackets have the range of all rounds. Other
+figures are medians.
 
 \`make bench BENCH=show ARGS=millions\` prints all [saved figures](benchmarks/results.json) of
 a section.

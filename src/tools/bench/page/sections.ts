@@ -32,8 +32,7 @@ export const LEADING: Readonly<Record<string, Section>> = {
 several: each server's event loop is limited to 0.15 of a core, or 0.1 for reads, so only the ratios
 apply to real machines. A \`setr\` writes two keys, which are random or share a
 [hash tag](nodejs.md#hash-tags). The reads are measured after each team has
-[shared the role](placement.md#teams) of its primary. The clusters take turns, and the ratios are
-taken round by round.`,
+[shared the role](placement.md#teams) of its primary.`,
     charts: [
       {
         name: 'growth',
@@ -53,7 +52,8 @@ operations per second, and checks every read.`,
   },
   growth: {
     notes: `On more than three servers, a \`setr\` may need two-phase commit, which costs CPU time.
-Most rows have 100,000 keys and 64 callers with \`callOrder: false\`. A lock has 300 contenders.`,
+Most rows have 100,000 keys and 64 callers with \`callOrder: false\`. A lock has 300 contenders.
+The idle clusters are in their first minutes.`,
     table: ['serverMicroseconds', 'idleMsPerSecond'],
     others: ['etcd', '3 servers'],
   },
