@@ -1,7 +1,7 @@
-// The parts of the reference that come from the code. A committed page has a note in their place,
-// so that links to it also work in the repository. Needs the compiled programs, but not TypeDoc.
+// The lists of the reference that come from the code. `make lists` runs this file, which writes each
+// between its two marks in a page. Needs the compiled programs, but not TypeDoc.
 import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join, relative, resolve } from 'node:path';
 import process from 'node:process';
 
@@ -11,23 +11,23 @@ import { FIELDS } from '../../dist/wire/gen/fields.js';
 import { RANGES } from '../../dist/wire/ranges.js';
 
 export const ROOT = resolve(import.meta.dirname, '../..');
-const NOTE = /^> `make docs` inserts .*$/gm;
+const LIST = /^(<!-- make lists: (.*) -->)$[^]*?^(<!-- end -->)$/gm;
 
 const table = (head: string[], rows: string[][]): string =>
   [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n');
 
-/** Returns the help of the program that the note names. */
-function options(note: string): string {
-  const args = [`bin/${/kvs-\w+/.exec(note)![0]}.js`, '--help'];
+/** Returns the help of a program. */
+function options(program: string): string {
+  const args = [`bin/${program}.js`, '--help'];
   const env = { PATH: process.env['PATH'], COLUMNS: '100', NO_COLOR: '1' };
   const help = execFileSync(process.execPath, args, { cwd: ROOT, env, encoding: 'utf8' });
   return `\`\`\`text\n${help.trimEnd()}\n\`\`\``;
 }
 
-/** Returns the members of the union type to which the note links, with their docstrings. */
-function errors(note: string): string {
-  const [, type, file = ''] = /\[`(\w+)`\]\((.*)\)/.exec(note)!;
-  const source = readFileSync(join(ROOT, 'docs', file), 'utf8');
+/** Returns the members of a union type, with their docstrings. `subject`: "TYPE in FILE". */
+function errors(subject: string): string {
+  const [type, file = ''] = subject.split(' in ');
+  const source = readFileSync(join(ROOT, file), 'utf8');
   const [union = ''] = source.split(`export type ${type} =`)[1]!.split('\n\n');
   const rows = Array.from(
     union.matchAll(/\/\*\* (.*) \*\/\s+\| ['`](\w+)/g),
@@ -53,16 +53,30 @@ function ranges(): string {
   return table(['field', 'accepted'], rows);
 }
 
-/** Page → the function that returns the text for one of its notes. */
-export const GENERATED: Record<string, (note: string) => string> = {
+/** Page → the function that returns one of its lists, for the subject in its mark. */
+export const GENERATED: Record<string, (subject: string) => string> = {
   'docs/configuration.md': options,
   'docs/errors.md': errors,
   'docs/internals/ranges.md': ranges,
 };
 
-/** Returns the text of any page, with its generated parts. */
+/** Returns the text of any page, with current lists. */
 export function completePage(path: string): string {
   const text = readFileSync(path, 'utf8');
   const generate = GENERATED[relative(ROOT, path)];
-  return generate ? text.replace(NOTE, generate) : text;
+  if (generate === undefined) return text;
+  return text.replace(LIST, (_, begin: string, subject: string, end: string) =>
+    [begin, generate(subject), end].join('\n\n'),
+  );
+}
+
+if (import.meta.main) {
+  // `--check` only prints the pages whose lists are outdated.
+  for (const page of Object.keys(GENERATED)) {
+    const path = join(ROOT, page);
+    const text = completePage(path);
+    if (text === readFileSync(path, 'utf8')) continue;
+    if (!process.argv.includes('--check')) writeFileSync(path, text);
+    process.stdout.write(`${page}\n`);
+  }
 }
