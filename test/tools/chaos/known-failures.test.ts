@@ -5,29 +5,25 @@ import { expect, test } from '@jest/globals';
 import { isListed, knownFailures } from '../../../src/tools/checkers/known-failures.js';
 import { SABOTAGES } from '../../../src/tools/sim/sabotage/all.js';
 
-/** Returns the sections of a page. `id` is empty unless the heading is that of a promise. */
-function sectionsOf(name: string): { id: string; text: string }[] {
-  const page = readFileSync(new URL(`../../../docs/${name}`, import.meta.url), 'utf8');
-  return page.split(/^#+ /m).map((text) => ({ id: /^.* \((\w+)\)\n/.exec(text)?.[1] ?? '', text }));
+function read(name: string): string {
+  return readFileSync(new URL(`../../../docs/${name}`, import.meta.url), 'utf8');
 }
 
-test('each promise has its assumptions and its evidence, whose sabotages exist', () => {
+/** Returns the sections of a page. `id` is empty unless the heading is that of a promise. */
+function sectionsOf(name: string): { id: string; text: string }[] {
+  const sections = read(name).split(/^#+ /m);
+  return sections.map((text) => ({ id: /^.* \((\w+)\)\n/.exec(text)?.[1] ?? '', text }));
+}
+
+test('each promise has its assumptions, and a row of evidence that counts its sabotages', () => {
   const promises = sectionsOf('promises.md').filter(({ id }) => id !== '');
-  const evidence = sectionsOf('internals/evidence.md').filter(({ id }) => id !== '');
   expect(promises.filter(({ text }) => !text.includes('\n**Assumes**'))).toEqual([]);
-  expect(evidence.map(({ id }) => id)).toEqual(promises.map(({ id }) => id));
-  const named = evidence.flatMap(({ id, text }) => {
-    const names = /^- Sabotages: (.*)/m.exec(text)?.[1]?.match(/[\w-]+/g) ?? [];
-    return names.map((name) => `${id} ${name}`);
-  });
-  const existing = SABOTAGES.flatMap(({ name, breaks }) =>
-    breaks
-      .replace(/:.*/, '')
-      .split(', ')
-      .map((id) => `${id} ${name}`),
+  const rows = read('internals/evidence.md').matchAll(/^\| \[(\w+)\].*? \| .*? \| (\d+) \|/gm);
+  const broken = SABOTAGES.flatMap(({ breaks }) => breaks.replace(/:.*/, '').split(', '));
+  expect(broken).not.toEqual([]);
+  expect(Array.from(rows, ([, id, sabotages]) => `${id}: ${sabotages}`)).toEqual(
+    promises.map(({ id }) => `${id}: ${broken.filter((one) => one === id).length}`),
   );
-  expect(named).not.toEqual([]);
-  expect(named.filter((one) => !existing.includes(one))).toEqual([]);
 });
 
 test('each known failure is an exception of its promises, and each exception is listed', () => {

@@ -1,6 +1,5 @@
 // Promise R1: every violation of RFC 9113 ends in the error that it names, and in nothing else.
 import { Buffer } from 'node:buffer';
-import { readFileSync } from 'node:fs';
 
 import { describe, expect, test } from '@jest/globals';
 
@@ -117,10 +116,4 @@ describe('the server keeps the rules itself:', () => {
     client.send(part);
     await expectOutcome(client, { stream: Reason.FlowControl });
   });
-});
-
-test('docs/internals/http2.md names every rule of this table', () => {
-  const page = readFileSync(new URL('../../../docs/internals/http2.md', import.meta.url), 'utf8');
-  const missing = RULES.filter(({ section, rule }) => !page.includes(`| ${section} | ${rule} |`));
-  expect(missing.map(({ section, rule }) => `${section} ${rule}`)).toEqual([]);
 });

@@ -1,5 +1,5 @@
 // What a client may not do with frames and streams by RFC 9113, and what the server must answer.
-// docs/internals/http2.md is the same table for readers; `conformance.test.ts` runs it.
+// `conformance.test.ts` runs these rules.
 import { Buffer } from 'node:buffer';
 
 import {
