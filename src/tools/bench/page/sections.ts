@@ -90,9 +90,8 @@ waits, and a client in Node.js. Its reads can return a write that no replica has
 backlog. Each must run exactly once. For the p50, another process adds single jobs for an idle
 worker. PostgreSQL is one server that flushes each commit. Valkey has \`appendfsync always\` and two
 replicas, for which BullMQ does not wait.`,
-    table: ['perSecond', 'p50Ms', 'serverMicroseconds', 'clientMicroseconds'],
+    table: ['perSecond', 'p50Ms'],
     others: ['PostgreSQL', 'Valkey'],
-    compared: ['perSecond', 'p50Ms'],
   },
   'socket-io': {
     notes: `One Socket.IO server broadcasts 100 bytes to a client of another one, in one process.
