@@ -13,9 +13,9 @@ import { anchorOf, headlinesOf } from './headlines.js';
 import { LOSS_PERCENT, LOSSES_HEAD, lossesOf } from './losses.js';
 import { LEADING, type Section, SECTIONS } from './sections.js';
 
-const INTRODUCTION = `This page shows how kvs grows with servers and data, and
-[where it loses](#where-kvs-loses). Servers and load share [one machine](#machines), so compare
-figures only within a section. \`kvs-client bench\` measures your own cluster.`;
+const INTRODUCTION = `See also [where kvs loses](#where-kvs-loses). Servers and load share
+[one machine](#machines), so compare figures only within a section.
+\`kvs-client bench\` measures your own cluster.`;
 
 const METHOD = `Unless a section says otherwise, each system has three members with default
 settings, and
