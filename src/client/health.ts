@@ -149,7 +149,7 @@ export function withoutReads({ answer, trial }: HealthFindings): number {
  * Counts buckets that take no writes. The view decides for those that are not tried. The writes of
  * the trial need no commit, so only the primaries can report a log that commits nothing.
  */
-function withoutWrites({ answer, trial }: HealthFindings): number {
+export function withoutWrites({ answer, trial }: HealthFindings): number {
   if (trial === null) return 0;
   const { view, tried, writable } = trial;
   const closed = view.rows.filter(({ replicas, floor }) => replicas.length < floor);

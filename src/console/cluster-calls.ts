@@ -12,6 +12,7 @@ import {
   statusFrom,
   problemsOf,
   withoutReads,
+  withoutWrites,
 } from '../client/health.js';
 import { liveNamespaces } from '../core/view/namespace.js';
 import { type View } from '../core/view/view.js';
@@ -58,14 +59,18 @@ export const CLUSTER_CALLS: CallHandlers<'cluster' | 'epochs' | 'preview' | 'dra
 
 /**
  * Finds what `kvs-client status` does, without its trial of reads and writes, which every second
- * would show up in the metrics and in the audit log.
+ * would show up in the metrics and in the audit log. The view predicts the result: a write waits
+ * for every server of its replica set.
  */
 async function look(
   client: ApiClient,
 ): Promise<{ findings: HealthFindings; view: View; ageMs: number | null }> {
   const { answer, leaderProblem, ageMs } = await readStatus(client);
   const view = await client.view();
-  const trial = { view, tried: 0, readable: 0, writable: 0, problems: [] };
+  const gone = answer.members.filter((one) => !isReporting(one)).map((one) => one.member?.ordinal);
+  const tried = view.rows.length;
+  const writable = view.rows.filter(({ replicas }) => !replicas.some((one) => gone.includes(one)));
+  const trial = { view, tried, readable: tried, writable: writable.length, problems: [] };
   return { findings: { answer, trial, leaderProblem, ...serversOf(answer) }, view, ageMs };
 }
 
@@ -116,7 +121,7 @@ async function readCluster(client: ApiClient, user: string): Promise<ClusterRepo
     records: isCounted(findings) && !(isPartial && sizes.size === 0) ? answer.records : null,
     backupMs: answer.backupMs,
     underReplicated: answer.underReplicated,
-    unavailable: withoutReads(findings),
+    unavailable: Math.max(withoutReads(findings), withoutWrites(findings)),
     servers: answer.members.flatMap((member) => serverRows(member, hasSizes, nameOf)),
     leaders: answer.leaders.map((one) => {
       return { address: one.address, role: one.role, isLive: isLive(one) };

@@ -1,5 +1,6 @@
 import { DELETE, type Namespace } from '../client/api/namespace.js';
-import { type ArgumentCheck, fields, NAME, oneOf, TEXT, whole } from '../client/arguments.js';
+import type { OrderedNamespace } from '../client/api/ordered.js';
+import { type ArgumentCheck, fields, NAME, TEXT, whole } from '../client/arguments.js';
 import { internals } from '../client/internal.js';
 import { Code } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
@@ -8,20 +9,16 @@ import { Mode } from '../core/view/namespace.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { ApiClient } from './api-client.js';
 import type { CallHandlers } from './call-handler.js';
-import type {
-  CallRequest,
-  KeyChange,
-  KeyDetails,
-  KeyHistory,
-  KeyListing,
-  ValueText,
-} from './protocol.js';
-import { excerptOf, keyBytes, keyText, valueBytes, valueText } from './texts.js';
+import type { CallRequest, KeyChange, KeyDetails, KeyHistory, KeyListing } from './protocol.js';
+import { excerptOf, keyBytes, keyText } from './texts.js';
+import { valueBytes } from './values.js';
 
 const ROWS = 100;
 /** Most scans for one page. Each folder with more than `ROWS` keys takes one. */
 const SCANS = 20;
 const VERSIONS = 10;
+/** The search for a deletion reads a growing span of revisions, for at most `ms` in one call. */
+const SEARCH = { firstSpan: 64, growth: 8, ms: 2000 } as const;
 const EXCERPT_BYTES = 2000;
 /** Each byte may be an escape. A position after a key has one byte more. */
 const KEY_CHARACTERS = 4 * (LIMITS.keyBytes + 1);
@@ -33,7 +30,6 @@ export const KEY_TEXT: ArgumentCheck = (value) => {
 const VERSION = whole(0, Number.MAX_SAFE_INTEGER);
 const OF_KEY = { namespace: NAME, key: KEY_TEXT };
 const CHANGE = { ...OF_KEY, scope: TEXT, version: VERSION };
-const VALUE = fields<ValueText>({ format: oneOf('text', 'base64'), data: TEXT });
 
 export const KEY_CALLS: CallHandlers<'keys' | 'key' | 'history' | 'set' | 'delete'> = {
   keys: {
@@ -46,9 +42,17 @@ export const KEY_CALLS: CallHandlers<'keys' | 'key' | 'history' | 'set' | 'delet
     run: readHistory,
   },
   set: {
-    accepted: fields<CallRequest<'set'>>({ ...CHANGE, value: VALUE }),
+    accepted: fields<CallRequest<'set'>>({
+      ...CHANGE,
+      base64: TEXT,
+      ttlMs: whole(0, LIMITS.ttlMs),
+    }),
     isChange: true,
-    run: (client, request) => changeKey(client, request, valueBytes(request.value)),
+    run: (client, request) => {
+      const value = valueBytes({ format: 'base64', text: request.base64 });
+      if (value === null) throw KvsError.ofCode(Code.Invalid, 'the value is not valid base64');
+      return changeKey(client, request, value, request.ttlMs || undefined);
+    },
   },
   delete: {
     accepted: fields<KeyChange>(CHANGE),
@@ -101,34 +105,76 @@ async function readKey(client: ApiClient, request: CallRequest<'key'>): Promise<
   const lease = found.lease === 0 ? '' : String(found.lease);
   // A user that may not inspect the lease can still read the key.
   const ttlMs = found.ttlMs || (lease === '' ? 0 : ((await keys.ttl(key).catch(() => 0)) ?? 0));
-  const entry = { value: valueText(value), bytes: value.length, version, ttlMs, lease };
+  const entry = { base64: value.toString('base64'), bytes: value.length, version, ttlMs, lease };
   return { scope, bucket, replicas, entry };
 }
 
-/** Follows a key back from `before`, one read for each version, until it was created. */
+/** Follows a key back from `before`, with one read for each version. */
 async function readHistory(
   { kvs }: ApiClient,
-  { namespace, key, before }: CallRequest<'history'>,
+  request: CallRequest<'history'>,
 ): Promise<KeyHistory> {
-  const keys = kvs.namespace(namespace, { kind: 'ordered' });
+  const keys = kvs.namespace(request.namespace, { kind: 'ordered' });
+  const key = keyBytes(request.key);
   const versions: KeyHistory['versions'][number][] = [];
-  try {
-    for (let at = before - 1; at > 0;) {
-      if (versions.length === VERSIONS) return { versions, end: 'more' };
-      const found = await keys.get(keyBytes(key), { at });
-      if (found === null) break;
-      versions.push({ version: found.version, value: excerptOf(found.value, EXCERPT_BYTES) });
-      at = found.version - 1;
-    }
-  } catch (error) {
-    if (!(error instanceof KvsError) || error.code !== 'COMPACTED') throw error;
-    return { versions, end: 'compacted' };
+  let next = request.before;
+  if (next === 0) {
+    // Unlike `revision`, this needs only the permission to read the key.
+    const scan = keys.scan({ key }, { keysOnly: true });
+    next = await scan.toArray().then(() => scan.revision + 1);
   }
-  return { versions, end: 'created' };
+  const signal = AbortSignal.timeout(SEARCH.ms);
+  for (let [span, oldest]: [number, number] = [SEARCH.firstSpan, 1]; next > 2;) {
+    if (versions.length === VERSIONS || signal.aborted) return { versions, next, end: 'more' };
+    try {
+      const at = next - 1;
+      const found = await keys.get(key, { at });
+      const after = Math.min(at - 1, Math.max(oldest, at - span));
+      const version = found?.version ?? (await lastChange(keys, key, { after, at, signal }));
+      if (version > 0) {
+        versions.push({ version, value: found && excerptOf(found.value, EXCERPT_BYTES) });
+      }
+      [next, span] = version > 0 ? [version, SEARCH.firstSpan] : [after + 1, span * SEARCH.growth];
+    } catch (error) {
+      if (error instanceof KvsError && error.code === 'COMPACTED') {
+        const { oldestRevision = next } = error;
+        // The span may only have begun too early.
+        if (oldestRevision <= oldest || oldestRevision >= next - 1) {
+          return { versions, next, end: 'compacted' };
+        }
+        oldest = oldestRevision;
+      } else if (!signal.aborted) throw error;
+    }
+  }
+  return { versions, next, end: 'created' };
 }
 
-/** Writes a value, or deletes the key for null, if the key has the version that the user saw. */
-async function changeKey(client: ApiClient, change: KeyChange, value: Buffer | null) {
+/** Returns the last revision after `after` and up to `at` that has changed the key, or 0. */
+async function lastChange(
+  keys: OrderedNamespace,
+  key: Buffer,
+  { after, at, signal }: { after: number; at: number; signal: AbortSignal },
+): Promise<number> {
+  // Reads do not show when a key was deleted, and a watch only runs forwards.
+  const watch = await internals(keys).detailed.watch({ key }, { after, signal, progressMs: 1 });
+  let last = 0;
+  for await (const { changes, revision } of watch) {
+    if (changes.length > 0 && revision <= at) last = revision;
+    if (revision >= at) return last;
+  }
+  throw KvsError.ofCode(Code.Unavailable, 'the search in the history was interrupted');
+}
+
+/**
+ * Writes a value, or deletes the key for null, if the key has the version that the user saw.
+ * Returns its new version; 0 if it is deleted.
+ */
+async function changeKey(
+  client: ApiClient,
+  change: KeyChange,
+  value: Uint8Array | null,
+  ttlMs?: number,
+): Promise<number> {
   const [keys, key] = [client.kvs.namespace(change.namespace), keyBytes(change.key)];
   if ((await scopeOf(client, keys)) !== change.scope) {
     const why = `the namespace ${change.namespace} was replaced after the key was read`;
@@ -142,15 +188,12 @@ async function changeKey(client: ApiClient, change: KeyChange, value: Buffer | n
   };
   if ((await internals(keys).space()).mode === Mode.Causal) {
     // A causal namespace has no conditions, so a write may come between the check and the change.
-    const ttlMs = (await readUnchanged())?.ttlMs || undefined;
-    await (value === null ? keys.delete(key) : keys.set(key, value, { ttlMs }));
-    return null;
+    const found = await readUnchanged();
+    if (value === null) return keys.delete(key).then(() => 0);
+    return (await keys.set(key, value, { ttlMs: ttlMs ?? (found?.ttlMs || undefined) })).version;
   }
   // `update` keeps the time to live or the lease. Its condition is the version that it read before
   // this function runs, which is the user's if the key still has that.
-  await keys.update(key, async () => {
-    await readUnchanged();
-    return value ?? DELETE;
-  });
-  return null;
+  const wanted = () => readUnchanged().then(() => value ?? DELETE);
+  return (await keys.update(key, wanted, { ttlMs }))?.version ?? 0;
 }

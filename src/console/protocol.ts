@@ -2,17 +2,16 @@
 // public interface, because both ends come from the same build.
 import type { Explanation } from '../core/reports/problem-texts.js';
 
-/** A key or a name of a lock, with `\xNN` for bytes that are no visible text, and `\\` for `\`. */
+/** A key or a name of a lock. All but a `KEY_ESCAPE` stands for itself. */
 export type KeyText = string;
 
-/** A value is text if a text field would return it unchanged. */
-export interface ValueText {
-  readonly format: 'text' | 'base64';
-  readonly data: string;
-}
+/** A byte outside printable ASCII, or a backslash, which needs this only if it would begin one. */
+export const KEY_ESCAPE = /\\x([0189a-f][\da-f]|5c|7f)/g;
 
 /** The beginning of a value. */
-export interface Excerpt extends ValueText {
+export interface Excerpt {
+  readonly format: 'text' | 'base64';
+  readonly data: string;
   /** Size of the whole value. */
   readonly bytes: number;
   readonly isCut: boolean;
@@ -108,6 +107,7 @@ export interface ClusterReport {
   /** Instant of the last good backup, in ms since 1970; 0: there was none. */
   readonly backupMs: number;
   readonly underReplicated: number;
+  /** Buckets that refuse reads or writes. */
   readonly unavailable: number;
   readonly servers: readonly ServerRow[];
   readonly leaders: readonly {
@@ -216,7 +216,7 @@ export interface KeyDetails {
   readonly scope: string;
   /** Null if the key does not exist. */
   readonly entry: {
-    readonly value: ValueText;
+    readonly base64: string;
     readonly bytes: number;
     readonly version: number;
     /** 0: none. */
@@ -230,8 +230,10 @@ export interface KeyDetails {
 }
 
 export interface KeyHistory {
-  /** Newest first. */
-  readonly versions: readonly { readonly version: number; readonly value: Excerpt }[];
+  /** Newest first. `value`: null if the key was deleted. */
+  readonly versions: readonly { readonly version: number; readonly value: Excerpt | null }[];
+  /** The `before` of the next page. */
+  readonly next: number;
   /** Why there are no further versions in the answer. */
   readonly end: 'created' | 'compacted' | 'more';
 }
@@ -284,9 +286,11 @@ export interface ConsoleCalls {
   pause: [{ readonly paused: boolean }, null];
   keys: [InNamespace & { readonly prefix: KeyText; readonly start: KeyText }, KeyListing];
   key: [OfKey, KeyDetails];
+  /** `before`: a revision; 0: from the newest one on. */
   history: [OfKey & { readonly before: number }, KeyHistory];
-  set: [KeyChange & { readonly value: ValueText }, null];
-  delete: [KeyChange, null];
+  /** `ttlMs`: 0 keeps the key's own. The answer is the new version. */
+  set: [KeyChange & { readonly base64: string; readonly ttlMs: number }, number];
+  delete: [KeyChange, number];
   locks: [InNamespace, LockListing];
   leases: [InNamespace, LeaseListing];
 }

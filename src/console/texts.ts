@@ -1,49 +1,33 @@
-// Bytes as the page shows and edits them, without loss.
+// Keys as the page shows and accepts them, without loss, and the beginnings of values.
 import { isUtf8 } from 'node:buffer';
 
-import { Code } from '../core/common/codes.js';
-import { KvsError } from '../runtime/kvs-error.js';
-import type { Excerpt, KeyText, ValueText } from './protocol.js';
+import { type Excerpt, KEY_ESCAPE, type KeyText } from './protocol.js';
+import { textIn } from './values.js';
 
-/** Characters that are invisible or reorder text, so that one key could pose as another. */
-const HIDDEN = /[\p{C}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu;
-/** A text field changes carriage returns, and does not show other control characters. */
-const NOT_EDITABLE = /[^\P{Cc}\n\t]/u;
+/**
+ * Captures characters that are invisible or reorder text, so that one key could pose as another.
+ * Within an emoji they have a visible effect. The lookahead spares other text the list of emoji.
+ */
+const HIDDEN = /(?=\p{Emoji}[^\0-~])\p{RGI_Emoji}|([\p{C}\p{Zl}\p{Zp}\p{DI}])/gv;
 
 export function keyText(key: Uint8Array | string): KeyText {
   const bytes = Buffer.from(key);
-  const isText = isUtf8(bytes);
-  const text = bytes.toString(isText ? 'utf8' : 'latin1').replaceAll('\\', '\\\\');
-  return text.replaceAll(isText ? HIDDEN : /[^ -~]/g, (character) => {
-    const digits = Buffer.from(character, isText ? 'utf8' : 'latin1').toString('hex');
-    return digits.replaceAll(/../g, '\\x$&');
-  });
+  const encoding = isUtf8(bytes) ? 'utf8' : 'latin1';
+  return bytes
+    .toString(encoding)
+    .replaceAll(KEY_ESCAPE, '\\x5cx$1')
+    .replaceAll(encoding === 'utf8' ? HIDDEN : /([^ -~])/g, (found, hidden?: string) => {
+      if (hidden === undefined) return found;
+      return Buffer.from(hidden, encoding).toString('hex').replaceAll(/../g, '\\x$&');
+    });
 }
 
-/** The inverse of `keyText`. A backslash that does not start an escape is literal. */
+/** The inverse of `keyText`. */
 export function keyBytes(text: KeyText): Buffer {
   const binary = Buffer.from(text)
     .toString('latin1')
-    .replaceAll(/\\(?:\\|x([\da-fA-F]{2}))/g, (_, digits?: string) =>
-      digits === undefined ? '\\' : String.fromCharCode(parseInt(digits, 16)),
-    );
+    .replaceAll(KEY_ESCAPE, (_, digits: string) => String.fromCharCode(parseInt(digits, 16)));
   return Buffer.from(binary, 'latin1');
-}
-
-export function valueText(value: Buffer): ValueText {
-  const text = isUtf8(value) ? value.toString() : null;
-  if (text !== null && !NOT_EDITABLE.test(text)) return { format: 'text', data: text };
-  return { format: 'base64', data: value.toString('base64') };
-}
-
-/** Throws `INVALID` if the text is not valid in its format. */
-export function valueBytes({ format, data }: ValueText): Buffer {
-  const text = format === 'text' ? data : data.replaceAll(/\s/g, '');
-  const encoding = format === 'text' ? 'utf8' : 'base64';
-  const bytes = Buffer.from(text, encoding);
-  // Node.js skips or replaces what it cannot convert.
-  if (bytes.toString(encoding) === text) return bytes;
-  throw KvsError.ofCode(Code.Invalid, `the value is not valid ${format}; nothing was written`);
 }
 
 /** Returns at most `mostBytes` of a value. */
@@ -51,5 +35,8 @@ export function excerptOf(value: Buffer, mostBytes: number): Excerpt {
   let end = Math.min(value.length, mostBytes);
   // Truncating within a UTF-8 character would make text look binary.
   while (end > mostBytes - 3 && ((value[end] ?? 0) & 0xc0) === 0x80) end -= 1;
-  return { ...valueText(value.subarray(0, end)), bytes: value.length, isCut: end < value.length };
+  const text = textIn(value.subarray(0, end));
+  const data = text ?? value.toString('base64', 0, end);
+  const format = text === null ? 'base64' : 'text';
+  return { format, data, bytes: value.length, isCut: end < value.length };
 }

@@ -1,9 +1,26 @@
 import { expect, test } from '@jest/globals';
 
-import { excerptOf, keyBytes, keyText, valueBytes, valueText } from '../../src/console/texts.js';
+import { excerptOf, keyBytes, keyText } from '../../src/console/texts.js';
 import * as fc from '../support/properties.js';
 
-const PIECES = ['\\', 'x', '41', '\r', '\n', '\0', 'é', '\ufeff', '\u202e', '😀', '/', ' '];
+const PIECES = [
+  '\\',
+  'x',
+  '41',
+  '5c',
+  '0a',
+  '❤️',
+  '\ufe0f',
+  '\r',
+  '\n',
+  '\0',
+  'é',
+  '\ufeff',
+  '\u202e',
+  '😀',
+  '/',
+  ' ',
+];
 const bytes = fc
   .oneof(
     fc.uint8Array(),
@@ -11,11 +28,10 @@ const bytes = fc
   )
   .map((given) => Buffer.from(given));
 
-test('every key and every value comes back from the page unchanged', async () => {
+test('every key comes back from the page unchanged', async () => {
   await fc.assert(
     fc.property(bytes, (given) => {
       expect(keyBytes(keyText(given))).toEqual(given);
-      expect(valueBytes(valueText(given))).toEqual(given);
     }),
   );
 });
@@ -26,11 +42,17 @@ test('keys show what is invisible, and keep ordinary text', () => {
   expect(keyBytes(String.raw`C:\temp`).toString()).toBe(String.raw`C:\temp`);
 });
 
-test('a value that a text field would change is edited as base64', () => {
-  expect(valueText(Buffer.from('a\n\tb')).format).toBe('text');
-  expect(valueText(Buffer.from('a\r\nb')).format).toBe('base64');
-  expect(() => valueBytes({ format: 'base64', data: 'not base64!' })).toThrow(/not valid/);
-  expect(() => valueBytes({ format: 'text', data: '\ud800' })).toThrow(/not valid/);
+test.each(['\\\\srv\\share', 'C:\\x64\\', '❤️', '1️⃣', '👩‍👩‍👧', '🏴󠁧󠁢󠁳󠁣󠁴󠁿'])(
+  'the key %s is its own text',
+  (key) => {
+    expect([keyText(key), keyBytes(key).toString()]).toEqual([key, key]);
+  },
+);
+
+test('text that looks like an escape, and a joiner outside an emoji, are escaped', () => {
+  expect(keyText(String.raw`\x0a`)).toBe(String.raw`\x5cx0a`);
+  expect(keyText('1\ufe0f')).toBe(String.raw`1\xef\xb8\x8f`);
+  expect(keyText('❤️\u200d')).toBe(String.raw`❤️\xe2\x80\x8d`);
 });
 
 test('an excerpt ends between two characters', () => {

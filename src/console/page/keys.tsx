@@ -4,9 +4,9 @@ import { plural, size } from '../../runtime/units.js';
 import type { NamespaceRow } from '../protocol.js';
 import { useCall } from './api.js';
 import { shortened } from './format.js';
-import { KeyEditor } from './key-editor.js';
+import { KeyEditor, Unsaved } from './key-editor.js';
 import { LiveChanges } from './live-changes.js';
-import { Badge, Card, Empty, Meter, Note, Refused } from './parts.js';
+import { Badge, Button, Card, Empty, Meter, Note, Pager, Refused } from './parts.js';
 import { linkTo, type PageProps } from './route.js';
 
 /** From this part of a quota on, `status` warns. */
@@ -41,6 +41,7 @@ export function KeysPage({ cluster, query }: PageProps) {
         <>
           <KeyList {...place} current={key!} edits={edits} />
           <div class="stack" ref={details}>
+            <Unsaved namespace={space.name} current={key!} />
             {key !== '' && (
               <KeyEditor
                 key={`${space.name} ${key}`}
@@ -92,10 +93,12 @@ interface ListProps extends Folder {
 function KeyList(props: ListProps) {
   const { namespace, prefix } = props;
   const field = useRef<HTMLInputElement>(null);
+  const [searches, setSearches] = useState(0);
   const go = (event: Event, isKey: boolean): void => {
     event.preventDefault();
     const text = field.current!.value;
     if (isKey && text === '') field.current!.focus();
+    if (!isKey && text === prefix) setSearches(searches + 1);
     const folder = text.slice(0, text.lastIndexOf('/') + 1);
     location.hash = linkTo('keys', {
       namespace,
@@ -123,7 +126,7 @@ function KeyList(props: ListProps) {
         </button>
       </form>
       <Path namespace={namespace} prefix={prefix} />
-      <Rows key={JSON.stringify([namespace, prefix])} {...props} />
+      <Rows key={JSON.stringify([namespace, prefix, searches])} {...props} />
     </Card>
   );
 }
@@ -142,17 +145,17 @@ function Path({ namespace, prefix }: Folder) {
 }
 
 function Rows({ namespace, prefix, current, edits }: ListProps) {
-  /** Where each page up to the shown one begins. */
-  const [starts, setStarts] = useState(['']);
-  const { data, refusal, reload } = useCall('keys', { namespace, prefix, start: starts.at(-1)! });
+  const [starts, setStarts] = useState<readonly string[]>([]);
+  const start = starts.at(-1) ?? '';
+  const { data, refusal, reload } = useCall('keys', { namespace, prefix, start });
   useEffect(() => void (data && reload()), [edits]);
-  if (data === undefined && refusal === null) return <Empty>Loading…</Empty>;
   const { rows = [], next = null } = data ?? {};
   const hidden = prefix.lastIndexOf('/') + 1;
   return (
     <>
       <Refused refusal={refusal} />
       {refusal?.code === 'NOT_ALLOWED' && <Note>Enter a prefix that you may read.</Note>}
+      {data === undefined && refusal === null && <Empty>Loading…</Empty>}
       {data?.rows.length === 0 && <Empty>No keys{prefix && ' with this prefix'}.</Empty>}
       <ul class="keys scroll" onKeyDown={moveFocus}>
         {rows.map(({ key, isFolder }, at) => (
@@ -171,21 +174,11 @@ function Rows({ namespace, prefix, current, edits }: ListProps) {
           </li>
         ))}
       </ul>
-      <div class="actions">
-        <button type="button" class="small" onClick={reload}>
+      <Pager names={['Previous', 'Next']} starts={starts} next={next} onTurn={setStarts}>
+        <Button class="small" onClick={reload}>
           Refresh
-        </button>
-        {starts.length > 1 && (
-          <button type="button" class="small" onClick={() => setStarts(starts.slice(0, -1))}>
-            Previous
-          </button>
-        )}
-        {next !== null && (
-          <button type="button" class="small" onClick={() => setStarts([...starts, next])}>
-            Next
-          </button>
-        )}
-      </div>
+        </Button>
+      </Pager>
     </>
   );
 }

@@ -84,7 +84,9 @@ function ChangeRow({ row, request }: { row: Row; request: ChangesRequest }) {
       <a class="data" tabIndex={-1} href={linkTo('keys', { ...request, key: row.key })}>
         {shortened(row.key)}
       </a>
-      <span>{row.value ? <ValueExcerpt value={row.value} /> : <em class="bad">deleted</em>}</span>
+      <span>
+        <ValueExcerpt value={row.value} />
+      </span>
     </li>
   );
 }

@@ -131,7 +131,7 @@ function Tiles({ cluster }: { cluster: ClusterReport }) {
       down > 0,
     ],
     [
-      'Buckets available',
+      'Buckets fully available',
       <Share part={Math.max(0, buckets - unavailable)} whole={buckets} />,
       underReplicated > 0 ? lacking : 'none under-replicated',
       underReplicated + unavailable > 0,

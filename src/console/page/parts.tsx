@@ -91,20 +91,19 @@ export function Table({ name, columns, most = 10, children }: TableProps) {
     for (const element of [outer, table]) sizes.observe(element);
     return () => sizes.disconnect();
   }, []);
+  useLayoutEffect(() => {
+    for (const cell of box.current!.querySelectorAll('td')) {
+      const at = cell.cellIndex;
+      if (!columns[at]!.includes('!')) cell.dataset['label'] = `${titles[at]} `;
+    }
+  });
   const all = toChildArray(children);
   const rows = all.filter((row) => !isValidElement(row) || row.type !== GroupRow);
   const isLong = rows.length > most;
   const titles = columns.map((column) => column.replaceAll(/[#!]/g, ''));
-  const labels = titles.map((title, at) => {
-    return [`--label-${at + 1}`, columns[at]!.includes('!') ? 'none' : `"${title} "`];
-  });
   return (
     <div ref={box} class="table">
-      <table
-        aria-label={name}
-        class={isStacked ? 'stacked' : ''}
-        style={Object.fromEntries(labels)}
-      >
+      <table aria-label={name} class={isStacked ? 'stacked' : ''}>
         <thead>
           <tr>
             {titles.map((title, at) => (
@@ -172,7 +171,9 @@ export function Facts({ facts }: { facts: readonly (readonly [string, ComponentC
   );
 }
 
-export function ValueExcerpt({ value }: { value: Excerpt }) {
+/** `value`: null for a deletion. */
+export function ValueExcerpt({ value }: { value: Excerpt | null }) {
+  if (value === null) return <em class="bad">deleted</em>;
   if (value.bytes === 0) return <span class="muted">empty</span>;
   return (
     <>
@@ -180,6 +181,52 @@ export function ValueExcerpt({ value }: { value: Excerpt }) {
       {value.isCut && <span class="muted">… {size(value.bytes)}</span>}
       {value.format === 'base64' && <span class="muted"> base64</span>}
     </>
+  );
+}
+
+interface ButtonProps extends Parent {
+  readonly class?: string;
+  readonly isOff?: boolean;
+  readonly onClick: (button: HTMLElement) => unknown;
+}
+
+/** While it is off it keeps the focus, which a button that is removed or `disabled` would lose. */
+export function Button({ isOff = false, onClick, ...rest }: ButtonProps) {
+  return (
+    <button
+      {...rest}
+      type="button"
+      aria-disabled={isOff}
+      onClick={(event) => isOff || onClick(event.currentTarget)}
+    />
+  );
+}
+
+interface PagerProps<Start> extends Parent {
+  readonly names: readonly [back: string, forward: string];
+  /** Where each page after the first begins, up to the shown one. */
+  readonly starts: readonly Start[];
+  readonly next: Start | null;
+  readonly onTurn: (starts: readonly Start[]) => void;
+}
+
+export function Pager<Start>({ names, starts, next, onTurn, children }: PagerProps<Start>) {
+  const isShown = useRef(false);
+  isShown.current ||= next !== null;
+  return (
+    <div class="actions">
+      {children}
+      {isShown.current && (
+        <>
+          <Button class="small" isOff={!starts.length} onClick={() => onTurn(starts.slice(0, -1))}>
+            {names[0]}
+          </Button>
+          <Button class="small" isOff={next === null} onClick={() => onTurn([...starts, next!])}>
+            {names[1]}
+          </Button>
+        </>
+      )}
+    </div>
   );
 }
 
@@ -201,9 +248,5 @@ export function closeDialog(element: Element): void {
 }
 
 export function CloseButton({ children }: Parent) {
-  return (
-    <button type="button" onClick={(event) => closeDialog(event.currentTarget)}>
-      {children}
-    </button>
-  );
+  return <Button onClick={closeDialog}>{children}</Button>;
 }

@@ -7,6 +7,7 @@ import { call, type Polled, useAction, useCall } from './api.js';
 import { useColors } from './colors.js';
 import { capitalized, duration, isOut, serversText } from './format.js';
 import {
+  Button,
   CloseButton,
   closeDialog,
   Dialog,
@@ -28,6 +29,8 @@ interface DialogProps {
 
 export function PreviewDialog({ cluster, onClose }: DialogProps) {
   const [added, setAdded] = useState(1);
+  /** Why the typed number is not valid; '' if it is. */
+  const [problem, setProblem] = useState('');
   const [without, setWithout] = useState<readonly string[]>([]);
   const preview = useCall('preview', { added, without });
   const holders = cluster.servers.filter(({ state, drained }) => !isOut(state) && !drained);
@@ -41,10 +44,12 @@ export function PreviewDialog({ cluster, onClose }: DialogProps) {
           Servers that join
           <input
             type="number"
+            required
             min={0}
             max={MOST_ADDED}
             defaultValue="1"
             onInput={({ currentTarget: field }) => {
+              setProblem(field.validationMessage);
               if (field.validity.valid) setAdded(Number(field.value));
             }}
           />
@@ -62,7 +67,11 @@ export function PreviewDialog({ cluster, onClose }: DialogProps) {
           </div>
         </fieldset>
       </div>
-      <Outcome cluster={cluster} preview={preview} />
+      {problem === '' ? (
+        <Outcome cluster={cluster} preview={preview} />
+      ) : (
+        <Refused refusal={{ code: 'INVALID', message: problem, hint: '' }} />
+      )}
       <footer>
         <Note>A preview changes nothing.</Note>
         <CloseButton>Close</CloseButton>
@@ -80,22 +89,16 @@ export function DrainDialog({ cluster, server, onClose }: DialogProps & { server
   return (
     <Dialog title={`Drain server ${ordinal}`} onClose={onClose}>
       <p>
-        The data of <code>{address}</code> moves to other servers. The server keeps serving until
-        the move has finished, and can then be stopped.
+        <code>{address}</code> gives up its copies. It keeps serving until that has finished, and
+        can then be stopped.
       </p>
       <Outcome cluster={cluster} preview={preview} />
       <Refused refusal={action.refusal} />
       <footer>
         <CloseButton>Cancel</CloseButton>
-        <button
-          type="button"
-          class="primary"
-          disabled={preview.data === undefined}
-          aria-busy={action.isBusy}
-          onClick={(event) => void drain(event.currentTarget)}
-        >
+        <Button class="primary" isOff={preview.data === undefined || action.isBusy} onClick={drain}>
           Drain server {ordinal}
-        </button>
+        </Button>
       </footer>
     </Dialog>
   );
@@ -115,6 +118,9 @@ function Outcome({ cluster, preview }: { cluster: ClusterReport; preview: Polled
     (ratio) => `+${Math.round(100 * (ratio - 1))} %`,
   );
   const lost = loads.reduce((sum, load) => sum + load.replicasBefore - load.replicasAfter, 0);
+  // A server has at most one copy of a bucket.
+  const holders = loads.filter(({ replicasAfter }) => replicasAfter > 0).length;
+  const short = cluster.namespaces.filter((space) => space.replicas > holders);
   return (
     <div class="outcome" aria-live="polite">
       <Facts
@@ -128,7 +134,21 @@ function Outcome({ cluster, preview }: { cluster: ClusterReport; preview: Polled
         ]}
       />
       {data.shortage !== '' && <p class="waits">{data.shortage}.</p>}
-      {lost > 0 && <p class="waits">Afterwards there are {count(lost)} fewer bucket copies.</p>}
+      {Array.from(
+        Map.groupBy(short, (space) => space.replicas),
+        ([wanted, spaces]) => (
+          <p class="waits" data-copies={`${holders}/${wanted}`}>
+            Too few servers: each bucket
+            {spaces.length < cluster.namespaces.length &&
+              ` of ${spaces.map(({ name }) => name).join(', ')}`}{' '}
+            will have {data.shortage && 'at most '}
+            {holders} of {wanted} copies.
+          </p>
+        ),
+      )}
+      {lost > 0 && short.length === 0 && (
+        <p class="waits">Afterwards there are {count(lost)} fewer bucket copies.</p>
+      )}
       {rows.length === 0 ? (
         <Empty>Nothing would move.</Empty>
       ) : (

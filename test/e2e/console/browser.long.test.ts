@@ -4,34 +4,17 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
-import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
+import type { Browser, Locator, Page } from 'playwright-core';
 
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { programPath } from '../../../src/tools/harness/spawned.js';
 import { afterTest } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
+import { card, click, launch, openPage, shows } from './pages.js';
 import { SecureCluster, WAIT_MS } from './support.js';
 
 jest.setTimeout(240_000);
 
 const HOSTILE = `</textarea><img src=x onerror="document.title='run'"><script>alert(1)</script>`;
-
-/** Waits until the element is shown, and has this text. */
-async function shows(element: Locator, text: string | RegExp): Promise<void> {
-  try {
-    await element.filter({ hasText: text }).first().waitFor();
-  } catch (cause) {
-    throw new Error(`${text} is not in: ${await element.allTextContents()}`, { cause });
-  }
-}
-
-function card(page: Page, name: string | RegExp): Locator {
-  return page.getByRole('region', { name });
-}
-
-function click(within: Page | Locator, name: string): Promise<void> {
-  return within.getByRole('button', { name, exact: true }).click();
-}
 
 /** Presses Tab until the element has the focus. */
 async function tabTo(page: Page, element: Locator): Promise<void> {
@@ -48,7 +31,7 @@ describeWith('chromium')('in a browser', () => {
   let url: string;
   beforeAll(async () => {
     secure = new SecureCluster([]);
-    browser = await chromium.launch({ executablePath: programPath('chromium') ?? 'chromium' });
+    browser = await launch();
     await secure.start('a', 'b', HOSTILE);
     await secure.kvs.admin.namespaces.create('config', { kind: 'ordered' });
     url = `https://${secure.cluster.leader.ports!.http}/`;
@@ -58,24 +41,7 @@ describeWith('chromium')('in a browser', () => {
     await secure.stop();
   });
 
-  /** Signs in. The test fails if the page throws, breaks its policy, or calls another address. */
-  async function open(token: string, place = ''): Promise<Page> {
-    const page = await browser.newPage({ ignoreHTTPSErrors: true });
-    page.setDefaultTimeout(WAIT_MS);
-    const faults: string[] = [];
-    page.on('pageerror', ({ message }) => faults.push(message));
-    page.on('dialog', (dialog) => faults.push(dialog.message()) && dialog.dismiss());
-    page.on('request', (request) => request.url().startsWith(url) || faults.push(request.url()));
-    page.on('console', (line) => /Policy|Trusted/.test(line.text()) && faults.push(line.text()));
-    afterTest(async () => {
-      await page.close();
-      expect(faults).toEqual([]);
-    });
-    await page.goto(`${url}#/${place}`);
-    await page.getByLabel('Token').fill(token);
-    await page.keyboard.press('Enter');
-    return page;
-  }
+  const open = (token: string, place = ''): Promise<Page> => openPage(browser, url, token, place);
 
   test('a key is edited, and a write in between is not overwritten unseen', async () => {
     const keys = secure.kvs.namespace('config').text();

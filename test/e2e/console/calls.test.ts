@@ -34,7 +34,7 @@ async function started(program: Daemon['program'], ...options: string[]): Promis
 /** Writes a key as the editor does after it has shown `seen`. */
 function save(visitor: Visitor, namespace: string, key: string, seen: KeyDetails, data: string) {
   const change = { namespace, key, scope: seen.scope, version: seen.entry?.version ?? 0 };
-  return visitor.call('set', { ...change, value: { format: 'text', data } });
+  return visitor.call('set', { ...change, base64: btoa(data), ttlMs: 0 });
 }
 
 async function* linesOf(response: IncomingMessage): AsyncGenerator<ChangeLine> {
@@ -236,10 +236,40 @@ describe('with certificates', () => {
     const read = (before: number) =>
       root.call('history', { namespace: 'history', key: 'k', before });
     const first = await read(versions[12]!);
-    expect(first.versions.map(({ value }) => value.data).join()).toBe('11,10,9,8,7,6,5,4,3,2');
+    expect(first.versions.map(({ value }) => value?.data).join()).toBe('11,10,9,8,7,6,5,4,3,2');
     expect([first.end, (await read(versions[2]!)).end]).toEqual(['more', 'created']);
     await keys.compact(versions[10]!);
     expect(await read(versions[12]!)).toMatchObject({ versions: { length: 2 }, end: 'compacted' });
+  });
+
+  test('the history continues beyond deletions, also for a reader of one prefix', async () => {
+    const namespace = 'deletions';
+    await secure.kvs.admin.namespaces.create(namespace, { kind: 'ordered' });
+    await secure.kvs.admin.users.grant('historian', { namespace, prefix: 'k', read: true });
+    const historian = secure.visitor(await secure.newToken('historian'));
+    const keys = secure.kvs.namespace(namespace, { kind: 'ordered' });
+    const read = async () => {
+      const found: string[] = [];
+      for (let before = 0; ;) {
+        const { versions, next, end } = await historian.call('history', {
+          namespace,
+          key: 'k',
+          before,
+        });
+        found.push(...versions.map(({ version, value }) => `${version} ${value?.data ?? '-'}`));
+        if (end !== 'more') return [...found, end];
+        before = next;
+      }
+    };
+    await keys.set('k', 'a');
+    await keys.delete('k');
+    await Promise.all(Array.from({ length: 100 }, () => keys.set('other', '')));
+    await keys.set('k', 'b');
+    await keys.clear({ prefix: 'k' });
+    expect(await read()).toEqual(['105 -', '104 b', '3 -', '2 a', 'created']);
+    await keys.set('k', 'c');
+    await keys.compact(104);
+    expect(await read()).toEqual(['106 c', '105 -', '104 b', 'compacted']);
   });
 
   test('wrong and large bodies are refused, and the largest value fits', async () => {
@@ -253,6 +283,10 @@ describe('with certificates', () => {
     });
     expect(await Promise.all(statuses)).toEqual([413, 400]);
     const seen = await root.call('key', { namespace: 'default', key: 'large' });
+    const change = { namespace: 'default', key: 'large', scope: seen.scope, version: 0, ttlMs: 0 };
+    await expect(root.call('set', { ...change, base64: '!' })).rejects.toMatchObject({
+      status: 400,
+    });
     const largest = '"'.repeat(1.5 * 2 ** 20);
     const saving = save(root, 'default', 'large', seen, `${largest}x`);
     await expect(saving).rejects.toMatchObject({ status: 413 });
