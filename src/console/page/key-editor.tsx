@@ -324,6 +324,7 @@ function History({ place, version: newest }: { place: CallRequest<'key'>; versio
           </li>
         ))}
       </ol>
+      {data === undefined && refusal === null && <Note>Searching…</Note>}
       {end !== 'more' && <Note>{HISTORY_ENDS[end]}</Note>}
       {next !== null && next !== versions.at(-1)?.version && (
         <Note>Revisions before {next} have not been searched yet.</Note>

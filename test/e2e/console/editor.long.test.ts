@@ -20,8 +20,8 @@ function open(place: string, token = secure.tokens.root, leader = secure.cluster
   return openPage(browser, `https://${leader.ports!.http}/`, token, place);
 }
 
-function edit(key: string, namespace = 'default', token?: string): Promise<Page> {
-  return open(`keys?${new URLSearchParams({ namespace, key })}`, token);
+function edit(key: string, namespace = 'default'): Promise<Page> {
+  return open(`keys?${new URLSearchParams({ namespace, key })}`);
 }
 
 const field = (page: Page): Locator => page.getByLabel('Value');
@@ -104,7 +104,7 @@ describeWith('chromium')('in a browser', () => {
     });
 
     test.each(['hashed', 'ordered', 'causal'] as const)(
-      'what is typed during and after a slow save in a %s namespace follows the saved text',
+      'what is typed during and after a slow save follows the saved text (%s)',
       async (kind) => {
         await secure.kvs.admin.namespaces.create(kind, { kind });
         await secure.kvs.namespace(kind).set('k', 'former');
@@ -169,28 +169,31 @@ describeWith('chromium')('in a browser', () => {
       ['expired', 'default'],
       ['expired', 'expiring'],
       ['deleted', 'default'],
-    ])('a key that has %s in %s is created again only with a time to live', async (kind, name) => {
-      if (name !== 'default') await ordered(name);
-      const keys = secure.kvs.namespace(name);
-      const page = await open(`keys?namespace=${name}`);
-      await page.getByLabel('Prefix or key').fill(kind);
-      await keys.set(kind, 'old', { ttlMs: kind === 'expired' ? 8000 : 3_600_000 });
-      await click(page, 'Open or create');
-      expect(await field(page).inputValue()).toBe('old');
-      await field(page).fill('mine');
-      if (kind === 'deleted') await keys.delete(kind);
-      const conflict = page.locator('[data-conflict]');
-      expect(await conflict.getAttribute('data-conflict')).toBe(kind);
-      await conflict.getByRole('button').click();
-      await click(page, 'Create');
-      // The browser puts the focus into the field that lacks an answer.
-      await page.locator('input:invalid:focus').waitFor();
-      expect(await keys.get(kind)).toBeNull();
-      await page.keyboard.type('600');
-      await save(page);
-      expect(await stored(kind, name)).toBe('mine');
-      expect(Math.ceil((await keys.ttl(kind))! / 300_000)).toBe(2);
-    });
+    ])(
+      'a key that is %s in the namespace %s returns only with a time to live',
+      async (kind, name) => {
+        if (name !== 'default') await ordered(name);
+        const keys = secure.kvs.namespace(name);
+        const page = await open(`keys?namespace=${name}`);
+        await page.getByLabel('Prefix or key').fill(kind);
+        await keys.set(kind, 'old', { ttlMs: kind === 'expired' ? 8000 : 3_600_000 });
+        await click(page, 'Open or create');
+        expect(await field(page).inputValue()).toBe('old');
+        await field(page).fill('mine');
+        if (kind === 'deleted') await keys.delete(kind);
+        const conflict = page.locator('[data-conflict]');
+        expect(await conflict.getAttribute('data-conflict')).toBe(kind);
+        await conflict.getByRole('button').click();
+        await click(page, 'Create');
+        // The browser puts the focus into the field that lacks an answer.
+        await page.locator('input:invalid:focus').waitFor();
+        expect(await keys.get(kind)).toBeNull();
+        await page.keyboard.type('600');
+        await save(page);
+        expect(await stored(kind, name)).toBe('mine');
+        expect(Math.ceil((await keys.ttl(kind))! / 300_000)).toBe(2);
+      },
+    );
 
     test('the history has deletions and what came before, and Delete keeps the focus', async () => {
       const keys = await ordered('deletions');
@@ -260,9 +263,11 @@ describeWith('chromium')('in a browser', () => {
 
     test('a draft is saved after its token has expired, and another has signed in', async () => {
       await secure.kvs.set('late', 'old');
-      const token = await secure.kvs.admin.tokens.create('root', { ttlMs: 12_000 });
-      const page = await edit('late', 'default', token);
+      const page = await edit('late');
       await field(page).fill('typed');
+      // A short token from the start might expire before a slow browser has typed.
+      const token = await secure.kvs.admin.tokens.create('root', { ttlMs: 3000 });
+      await page.evaluate(`sessionStorage.setItem('kvs-token', '${token}')`);
       await page.getByRole('heading', { name: 'Sign in' }).waitFor();
       await shows(page.getByRole('alert'), 'UNAUTHENTICATED');
       await page.getByLabel('Token').fill(secure.tokens.root);
