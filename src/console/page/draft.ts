@@ -1,4 +1,5 @@
 // The text in the editor, and its relation to the stored value.
+/// <reference lib="es2026.typedarrays" />
 import type { KeyDetails } from '../protocol.js';
 import { textIn, valueBytes, type ValueFormat, type ValueText, valueText } from '../values.js';
 
