@@ -630,7 +630,7 @@ export class Heartbeat {
   readonly settling: readonly LogId[] = [];
   /** The logs that this process has sealed, because it stops. */
   readonly seals: readonly Seal[] = [];
-  /** See `Replicas.copies`. */
+  /** See `heldCopies`. */
   readonly copies: readonly HeldCopy[] = [];
   /** Servers that sent it a beacon, a probe or an answer within two leases. */
   readonly heard: readonly Ordinal[] = [];

@@ -139,7 +139,7 @@ export class Backfill {
 
   constructor(
     private readonly host: LogHostWith<
-      'peers' | 'integrity' | 'replicas' | 'running' | 'causal' | 'throttle' | 'copies'
+      'peers' | 'integrity' | 'applier' | 'running' | 'causal' | 'throttle' | 'copies'
     >,
     private readonly learning: ReadonlySet<Learning>,
     /** Returns a random number that clients cannot predict, and that differs after each restart. */
@@ -508,7 +508,7 @@ export class Backfill {
     pass.pending = null;
     for (const { state } of pass.parts) {
       state.awaitsPage = false;
-      if (state.commitPoint < state.committed) this.host.replicas.applyLater(state);
+      if (state.commitPoint < state.committed) this.host.applier.applyLater(state);
     }
   }
 

@@ -20,7 +20,7 @@ const WRITTEN_AT_ONCE = 64;
 export function readyUpTo(
   state: ReplicaState,
   end: Sequence,
-  host: LogHostWith<'replicas'>,
+  host: LogHostWith<'applier'>,
 ): Sequence {
   let at = state.commitPoint;
   if (at >= end) return at;
@@ -37,7 +37,7 @@ export function readyUpTo(
 }
 
 /** Fetches the rows of the next prepared entries. Each entry gets one attempt, so logs advance. */
-export function fetchAhead(state: ReplicaState, host: LogHostWith<'replicas'>): void {
+export function fetchAhead(state: ReplicaState, host: LogHostWith<'applier'>): void {
   if (!host.store.isSlow || state.isFetching) return;
   const rows: NeededRow[] = [];
   let at = Math.max(state.fetchedUpTo, state.commitPoint);
@@ -50,7 +50,7 @@ export function fetchAhead(state: ReplicaState, host: LogHostWith<'replicas'>): 
   host.fetches.urgently(rows, () => {
     state.isFetching = false;
     state.fetchedUpTo = Math.min(at, state.last);
-    host.replicas.onFetched(state);
+    host.applier.onFetched(state);
   });
 }
 

@@ -5,7 +5,7 @@ import { type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { fetchAhead, readyUpTo } from './entry-rows.js';
 import { FollowerProgress } from './follower-progress.js';
-import type { LogHostWith } from './replication-context.js';
+import type { PrimaryHost } from './replication-context.js';
 import {
   type Ballot,
   ballotEpoch,
@@ -107,7 +107,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   private lastEmpties: Pick<Seal, 'last' | 'empties'> = { last: 0, empties: [] };
   private begun = false;
   private isOver = false;
-  /** True while this primary receives ticks, which idle ones skip. `Replicas` sets it. */
+  /** True while this primary receives ticks, which idle ones skip: see `PrimaryScheduler`. */
   awake = false;
   /** True while commits are paused for a backup's snapshot. `LogSnapshots` sets it. */
   isPaused = false;
@@ -115,9 +115,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   constructor(
     readonly state: ReplicaState,
     private row: LogRow,
-    private readonly host: LogHostWith<
-      'peers' | 'replicas' | 'lease' | 'pace' | 'causal' | 'throttle' | 'wallClock'
-    >,
+    private readonly host: PrimaryHost,
     incarnation: number,
     takeover: TakeoverWait,
     makeOperations: (primary: Primary<Operations>) => Operations,
@@ -375,7 +373,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     assert(entry.ballot === this.ballot, 'an entry has the ballot of its primary');
     assert(!this.isEnding || !state.ended, 'no entry follows the end of a log');
     state.append(entry);
-    this.host.replicas.markDirty(this);
+    this.host.scheduler.markDirty(this);
   }
 
   /**
@@ -433,7 +431,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     }
     this.catchUp.advance(follower);
     // Entries may have waited for space in the flow-control window.
-    if (follower.next <= this.state.last) this.host.replicas.markDirty(this);
+    if (follower.next <= this.state.last) this.host.scheduler.markDirty(this);
     this.tryCommit();
   }
 
@@ -497,7 +495,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     answerTail(state, from, message, end, host, () => {
       host.outbox.toLeader(reconfigure({ log: state.id, bucketEpoch: this.epoch, evict: from }));
     });
-    host.replicas.markDirty(this);
+    host.scheduler.markDirty(this);
   }
 
   /** Call when the log is durable on this server up to `upTo`. */
@@ -537,7 +535,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       this.catchUp.beforeCommit(end);
       state.commitUpTo(end, this.host.store, (entry) => this.serving.onCommitted(entry));
     }
-    this.host.replicas.markDirty(this);
+    this.host.scheduler.markDirty(this);
     this.catchUp.propose();
     this.beginWhenReady();
   }
@@ -691,7 +689,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       if (this.isEnding) follower.mode = 'replicate';
       else if (learner) this.catchUp.probe(follower);
     }
-    host.replicas.markDirty(this);
+    host.scheduler.markDirty(this);
     this.tryCommit();
   }
 

@@ -10,21 +10,14 @@ import type { LogPlace } from './lineage.js';
 import type { TransferThrottle } from './transfer-throttle.js';
 import type { ReplicaState } from './replica-state.js';
 
-/** The logs that a server holds. */
-interface HeldReplicas {
-  /** True when no log of the same split or merge has an open transaction. */
-  mayEnd(row: LogRow): boolean;
-  /** Applies the committed entries of the log with the next tick. */
-  applyLater(state: ReplicaState): void;
-  /** Continues a log after a fetch of the rows of its entries. */
-  onFetched(state: ReplicaState): void;
-  /** Calls `flush` of the role at the end of this batch of inputs. */
-  markDirty(role: { flush(): void }): void;
-}
-
 /** Adds the parts that only replicated logs need. */
 interface LogParts extends ServerParts {
-  readonly replicas: HeldReplicas;
+  /** See `Replicas`. */
+  readonly replicas: { mayEnd(row: LogRow): boolean };
+  /** See `PrimaryScheduler`. */
+  readonly scheduler: { markDirty(role: { flush(): void }): void };
+  /** See `EntryApplier`. */
+  readonly applier: { applyLater(state: ReplicaState): void; onFetched(state: ReplicaState): void };
   readonly lease: PrimaryLease;
   /** See `WallClock`. */
   readonly wallClock: { readonly isInDoubt: boolean; isComparedWith(others: number): boolean };
@@ -48,3 +41,15 @@ interface LogParts extends ServerParts {
 
 /** Like `HostWith`, for the code of replicated logs. */
 export type LogHostWith<Name extends keyof LogParts> = Environment & Pick<LogParts, Name>;
+
+export type PrimaryHost = LogHostWith<
+  | 'peers'
+  | 'replicas'
+  | 'applier'
+  | 'scheduler'
+  | 'lease'
+  | 'pace'
+  | 'causal'
+  | 'throttle'
+  | 'wallClock'
+>;

@@ -21,7 +21,7 @@ export function onPrepare(
   state: ReplicaState,
   from: Ordinal,
   message: Prepare,
-  host: LogHostWith<'peers' | 'integrity' | 'replicas' | 'running'>,
+  host: LogHostWith<'peers' | 'integrity' | 'applier' | 'running'>,
 ): void {
   assert(message.ballot >= state.promised, 'a replica never follows an older ballot');
   const row = rowOf(host.running, state.id);
@@ -48,7 +48,7 @@ export function onPrepare(
   const isLearner = row?.replicas.includes(host.self) === false;
   if (run === null) applyFetched(state, host, isLearner ? LEARNED_AT_ONCE : APPLIED_AT_ONCE);
   fetchAhead(state, host);
-  if (state.commitPoint < state.committed) host.replicas.applyLater(state);
+  if (state.commitPoint < state.committed) host.applier.applyLater(state);
   acknowledge(state, from, isLearner, host);
 }
 
@@ -104,7 +104,7 @@ const MOST_UNFETCHED = 256;
 /** Like `applyCommitted`, but stops at an entry that would wait for the disk. */
 export function applyFetched(
   state: ReplicaState,
-  host: LogHostWith<'integrity' | 'replicas'>,
+  host: LogHostWith<'integrity' | 'applier'>,
   most: number,
 ): number {
   const before = state.commitPoint;

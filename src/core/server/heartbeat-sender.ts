@@ -13,6 +13,7 @@ import {
 import { logsOf, MOST_SIZES, otherRows, sizeIn } from '../protocol/namespace-sizes.js';
 import { liveNamespaces } from '../view/namespace.js';
 import type { ServedPrimary } from '../operations/serving.js';
+import { heldCopies, marksOf, outdatedLogs, unverifiedLogs } from './replica-report.js';
 import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
 import { MOST_USAGES, type Usage, withNames } from '../common/shares.js';
@@ -168,13 +169,13 @@ export class HeartbeatSender {
         census,
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],
         begun,
-        unverified: replicas.unverified,
-        outdated: replicas.outdated,
-        marks: replicas.marks,
+        unverified: unverifiedLogs(replicas, host),
+        outdated: outdatedLogs(replicas, host),
+        marks: marksOf(replicas, host),
         keptBuckets: replicas.kept.evidence,
         settling,
         seals: replicas.seals,
-        copies: replicas.copies(),
+        copies: heldCopies(replicas, host),
         heard: host.lease.heardSince(host.now - UNHEARD_LEASES * view.parameters.leaseMs),
         isFull: host.diskSpace.isFull(self),
         isTight: host.diskSpace.isTight,
@@ -298,7 +299,7 @@ export class HeartbeatSender {
   }
 
   /** The primaries that this server follows or learns from, and those that follow it. */
-  private presentPeers({ primaries, unverified }: Replicas): Set<Ordinal> {
+  private presentPeers(held: Replicas): Set<Ordinal> {
     const { self, view } = this.host;
     const peers = new Set<Ordinal>();
     for (const { replicas, target, ending } of view.logs.values()) {
@@ -306,9 +307,11 @@ export class HeartbeatSender {
       const isHere = replicas.includes(self) || (target.includes(self) && ending === null);
       if (primary !== undefined && isHere) peers.add(primary);
     }
-    for (const { followers } of primaries) for (const peer of followers.keys()) peers.add(peer);
+    for (const { followers } of held.primaries) {
+      for (const peer of followers.keys()) peers.add(peer);
+    }
     // This server needs their answers to compare its logs.
-    for (const log of unverified) {
+    for (const log of unverifiedLogs(held, this.host)) {
       for (const peer of rowOf(view, log)?.replicas ?? []) peers.add(peer);
     }
     peers.delete(self);

@@ -14,12 +14,12 @@
 // 9: Server 4 joins in the place of server 1, and begins with an `emptyState`. Server 1 keeps its
 //    copy (`setAside`), because the move may fail.
 // 10: Server 4 is in sync. When servers 2 to 4 have released the copy of server 1, `discard` logs
-//    its removal, and `onGaveUp` deletes the records.
+//    its removal, and `onGaveUp` deletes the records, both through `CopyRemover`.
 
 import { hasBucket } from '../view/bucket-spans.js';
 import { assert } from '../common/assert.js';
 import { ReplicaState } from '../replication/replica-state.js';
-import type { LogHostWith } from '../replication/replication-context.js';
+import type { LogHostWith, PrimaryHost } from '../replication/replication-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
 import { TakeoverWait } from '../replication/primary-lease.js';
 import { CatchUpReceiver } from '../replication/catch-up-receiver.js';
@@ -33,7 +33,6 @@ import {
 } from '../replication/log-check.js';
 import {
   type ReplicaMeta,
-  type HeldCopy,
   type LearnProbe,
   type Prepare,
   RefusedBecause,
@@ -44,56 +43,16 @@ import {
 import type { ServedPrimary, Serving } from '../operations/serving.js';
 import { DEDUP_LIMITS, RequestResults } from '../protocol/request-results.js';
 import { Primary } from '../replication/primary.js';
+import { CopyRemover, hasRecords } from './copy-remover.js';
 import { KeptCopies } from './kept-copies.js';
+import { PrimaryScheduler } from './primary-scheduler.js';
 import type { Recovered } from './log-replay.js';
-import {
-  acknowledge,
-  APPLIED_AT_ONCE,
-  applyFetched,
-  hasBacklog,
-  LEARNED_AT_ONCE,
-  onPrepare,
-  refuse,
-} from '../replication/secondary.js';
+import { onPrepare, refuse } from '../replication/secondary.js';
 import { keepCommitted } from '../replication/lineage.js';
 import { successorOf } from '../replication/successors.js';
-import {
-  firstEnding,
-  follows,
-  groupOf,
-  type LogTable,
-  rowOf,
-  runningLogs,
-} from '../view/log-layout.js';
+import { firstEnding, follows, type LogTable, rowOf, runningLogs } from '../view/log-layout.js';
 import { needsSeal } from '../view/seals.js';
-import type { Term } from '../view/terms.js';
-import {
-  isUp,
-  type LogRow,
-  MemberState,
-  NO_VIEW,
-  protocolOf,
-  type Seal,
-  type View,
-} from '../view/view.js';
-import { fetchAhead } from '../replication/entry-rows.js';
-
-/**
- * Secondaries apply committed entries with the next tick, or at once if more than this many are
- * waiting.
- */
-const MOST_LATER = 1024;
-
-/** The first protocol version with the record `committed`. */
-const COMMITTED_PROTOCOL = 2;
-
-/** Most key ranges that one call of `sweep` scans for expired values. */
-const SWEEPS_AT_ONCE = 16;
-/**
- * Longest time that a server that was down keeps copies that are no longer assigned to it, in case
- * the next placement gives them back, ms.
- */
-const PLAN_WAIT_MS = 20_000;
+import { isUp, type LogRow, NO_VIEW, type Seal, type View } from '../view/view.js';
 
 /**
  * What a replica does for its log. `roleIn` chooses the role, and only `become` changes it.
@@ -134,8 +93,9 @@ export interface Replica {
 /** The replicas of one server, and the roles that the view gives them. */
 export class Replicas {
   private readonly byLog = new Map<LogId, Replica>();
+  readonly scheduler = new PrimaryScheduler((log) => this.beginSuccessors(log));
   // The replicas by role. Each set is processed in insertion order.
-  readonly primaries = new Set<ServedPrimary>();
+  readonly primaries: ReadonlySet<ServedPrimary> = this.scheduler.primaries;
   readonly learning = new Set<Replica>();
   private readonly checking = new Set<Replica>();
 
@@ -155,25 +115,6 @@ export class Replicas {
    * last entry (End). Each is identified by the id of its first old log.
    */
   private ended = new Set<LogId>();
-  private readonly dirty = new Set<ServedPrimary>();
-  /** Primaries that get ticks. Idle ones, usually the majority, are skipped. */
-  private readonly awake = new Set<ServedPrimary>();
-  /** Primaries whose only pending work is a learner that waits to be caught up. */
-  private readonly queued = new Set<ServedPrimary>();
-  /** Logs of secondaries with entries to apply. */
-  private readonly lagging = new Set<ReplicaState>();
-  /** Logs that were dropped here since the last checkpoint. */
-  private readonly gaveUp = new Set<LogId>();
-  /**
-   * Buckets of logs that are being removed from this server. Their records are deleted once the
-   * removal is durable.
-   */
-  private readonly givingUp = new Map<LogId, readonly BucketId[]>();
-  /**
-   * A server that was replaced while it was down keeps its copies until this time, monotonic ms,
-   * because the next placement may assign them to it again. Null if it is not waiting for that.
-   */
-  private planDueMs: number | null = null;
   /** True once this process is about to stop. */
   isLeaving = false;
   /**
@@ -184,35 +125,26 @@ export class Replicas {
   /** Newest epoch that this server had adopted before it started. */
   readonly recoveredEpoch: Epoch;
   readonly kept: KeptCopies;
+  private readonly remover: CopyRemover;
 
   constructor(
-    private readonly host: LogHostWith<
-      | 'peers'
-      | 'integrity'
-      | 'parking'
-      | 'replicas'
-      | 'lease'
-      | 'running'
-      | 'pace'
-      | 'causal'
-      | 'throttle'
-      | 'wallClock'
-    >,
+    private readonly host: PrimaryHost & LogHostWith<'integrity' | 'parking' | 'running'>,
     readonly incarnation: number,
     recovered: Recovered,
     /** Called when the records of a bucket are deleted. */
-    private readonly onForgotten: (bucket: BucketId) => void,
+    onForgotten: (bucket: BucketId) => void,
     private readonly serve: (primary: ServedPrimary) => Serving,
   ) {
     this.recoveredEpoch = recovered.view?.epoch ?? 0;
     this.kept = new KeptCopies(host, (state) => this.onReleased(state));
+    this.remover = new CopyRemover(host, onForgotten);
     for (const state of recovered.logs.values()) {
       this.add(state);
       state.clock.hear(host.now);
     }
     // These logs were removed before the restart. The next checkpoint must record their removal,
     // because the only other record of it is in the write-ahead log, which a checkpoint truncates.
-    for (const log of recovered.gone) this.gaveUp.add(log);
+    for (const log of recovered.gone) this.remover.gaveUp.add(log);
   }
 
   /** Replicas held here, by log. */
@@ -256,23 +188,6 @@ export class Replicas {
     peers.send(from, { type: 'termsAnswer', bucket, terms, isVerified: state.verified && isKnown });
   }
 
-  /** The logs of `unverified` that this server cannot serve as long as it lacks their marks. */
-  get outdated(): LogId[] {
-    return this.logsIn((row) => {
-      const state = this.byLog.get(row.log)?.state;
-      return row.replicas.includes(this.host.self) && !state?.verified && isOutdated(state, row);
-    });
-  }
-
-  /** Returns the last applied entry of each copy that is a witness: see `LogMarks`. */
-  get marks(): Term[] {
-    if (!this.host.isKnown) return [];
-    return Array.from(this.byLog.values()).flatMap(({ role, state }) => {
-      if (role === 'idle' || state.commitPoint === 0) return [];
-      return isOutdated(state, rowOf(this.running, state.id)!) ? [] : state.terms.last;
-    });
-  }
-
   limitResults(): void {
     const tables = Array.from(this.all.values(), ({ state }) => state.dedup);
     RequestResults.limit(tables, DEDUP_LIMITS.serverResults);
@@ -282,34 +197,8 @@ export class Replicas {
     return this.byLog.get(log);
   }
 
-  /**
-   * Lists this server's copies for the view leader, except those that are in sync and were compared
-   * with other replicas since the start. If a log has records here but no complete state, it is
-   * listed with `last: 0`.
-   */
-  copies(): HeldCopy[] {
-    const { self, store } = this.host;
-    const copies: HeldCopy[] = [];
-    for (const state of this.states) {
-      const { id } = state;
-      const isReplica = rowOf(this.running, id)?.replicas.includes(self) ?? true;
-      if (!isComplete(state) || (isReplica && state.verified)) continue;
-      const { newestBallot: ballot, last, commitPoint, exact } = state;
-      const { records } = state.counts(store);
-      copies.push({ log: id, ballot, last, commitPoint, records, exact });
-    }
-    for (const row of this.host.view.logs.values()) {
-      const { log, buckets } = row;
-      if (isComplete(this.byLog.get(log)?.state)) continue;
-      const records = buckets.reduce((sum, bucket) => sum + store.counts(bucket).records, 0);
-      if (records === 0 || this.isBlocked(row)) continue;
-      copies.push({ log, ballot: 0, last: 0, commitPoint: 0, records, exact: false });
-    }
-    return copies;
-  }
-
   /** The states of the replicas and of the kept copies. */
-  private get states(): ReplicaState[] {
+  get states(): ReplicaState[] {
     return [...this.byLog.values().map(({ state }) => state), ...this.kept.all];
   }
 
@@ -319,7 +208,7 @@ export class Replicas {
    */
   primaryOf(log: LogId): ServedPrimary | null | undefined {
     const primary = this.byLog.get(log)?.primary;
-    if (primary) this.wake(primary);
+    if (primary) this.scheduler.wake(primary);
     return primary;
   }
 
@@ -328,23 +217,14 @@ export class Replicas {
    * which it lowers when idle.
    */
   get isWaiting(): boolean {
-    if (this.isLeaving || this.learning.size + this.checking.size + this.lagging.size > 0)
-      return true;
+    if (this.isLeaving || this.learning.size + this.checking.size > 0) return true;
     return this.kept.isAsking || this.primaries.values().some((primary) => primary.isWaiting);
   }
 
-  /**
-   * Call at intervals. `sendCommit`: primaries send their commit points. `turn`: also ticks the
-   * primaries that only have a learner waiting for its catch-up.
-   */
+  /** Call at intervals. For the arguments, see `PrimaryScheduler.tick`. */
   tick(sendCommit: boolean, turn: boolean): void {
-    this.applyCommitted();
-    if (sendCommit) this.logCommits();
     this.kept.tick();
-    if (this.planDueMs !== null && this.host.now >= this.planDueMs) {
-      this.planDueMs = null;
-      this.reviewFormer();
-    }
+    if (this.remover.endsWait()) this.reviewFormer();
     for (const { state } of this.byLog.values()) {
       if (state.damage !== null) this.host.integrity.note(state.damage);
       state.damage = null;
@@ -356,34 +236,8 @@ export class Replicas {
       if (!this.byLog.has(state.id)) this.takeRole(row, true, null);
     }
     for (const replica of this.checking) if (replica.check!.tick()) this.onVerified(replica);
-    const due = Array.from(this.awake);
-    if (turn) for (const primary of this.queued) if (!this.awake.has(primary)) due.push(primary);
-    for (const primary of due) {
-      primary.tick(sendCommit);
-      const { rest } = primary;
-      if (rest === 'none') this.wake(primary);
-      else {
-        primary.awake = false;
-        this.awake.delete(primary);
-      }
-      if (rest === 'queued') this.queued.add(primary);
-      else this.queued.delete(primary);
-    }
+    this.scheduler.tick(sendCommit, turn);
     if (this.isLeaving) this.sealLogs();
-  }
-
-  /**
-   * Logs the commit points, which otherwise only the next entries do. After a power loss, a copy
-   * can then prove that its last writes were acknowledged, should the other replicas lack them.
-   */
-  private logCommits(): void {
-    const { view, outbox } = this.host;
-    if (view.members.size < 2 || protocolOf(view) < COMMITTED_PROTOCOL) return;
-    for (const { state } of this.byLog.values()) {
-      if (state.terms.last.lastWrite <= state.loggedCommit) continue;
-      state.loggedCommit = state.commitPoint;
-      outbox.persist({ type: 'committed', log: state.id, sequence: state.commitPoint });
-    }
   }
 
   /**
@@ -434,30 +288,14 @@ export class Replicas {
     if (view.namespaces !== before.namespaces) {
       for (const primary of this.primaries) {
         primary.serving.records.expiry.wake();
-        this.wake(primary);
+        this.scheduler.wake(primary);
       }
     }
     const skipped = view.epoch > before.epoch + 1;
-    this.awaitPlan(skipped);
+    this.remover.awaitPlan(skipped);
     this.takeRoles(skipped, wasKnown);
     this.kept.onView();
     for (const primary of this.primaries) primary.onView();
-  }
-
-  /**
-   * Decides how long this server keeps copies that are no longer assigned to it. A server that was
-   * replaced while it was down waits for the next placement, which may give them back (M1). So does
-   * one that has skipped views, because it cannot tell whether it was replaced.
-   */
-  private awaitPlan(skipped: boolean): void {
-    const { view, self, now } = this.host;
-    const member = view.members.get(self);
-    const isReplaced = member?.state === MemberState.Replaced;
-    if (!skipped && !isReplaced && this.planDueMs === null) return;
-    const hasPlace = Array.from(view.logs.values()).some(({ target }) => target.includes(self));
-    if (hasPlace || view.change.cancelled || member?.drained !== false) this.planDueMs &&= now;
-    else if (isReplaced) this.planDueMs = Infinity;
-    else this.planDueMs = Math.min(this.planDueMs ?? Infinity, now + PLAN_WAIT_MS);
   }
 
   /** Assumes the roles for the logs that should run now. */
@@ -555,12 +393,10 @@ export class Replicas {
    */
   private regroup(skipped: boolean): void {
     const { view, self, store, outbox, now } = this.host;
-    const { running, kept } = this;
+    const { running } = this;
     for (const replica of this.byLog.values()) {
       const { id, ended } = replica.state;
-      if (running.logs.has(id) || ended || !kept.isInDoubt(replica.state)) continue;
-      this.setAside(replica);
-      kept.ask(this.withdraw(replica));
+      if (!running.logs.has(id) && !ended) this.keepIfInDoubt(replica);
     }
     const former = Array.from(this.byLog.values()).filter(
       ({ state }) => !running.logs.has(state.id),
@@ -578,7 +414,7 @@ export class Replicas {
       skipped ? [] : former.filter(isAllCommitted).map(({ state }) => state),
     );
     for (const replica of former) {
-      this.forget(replica);
+      this.remover.gaveUp.add(this.withdraw(replica).id);
       this.carried.records += replica.state.received.records;
       this.carried.bytes += replica.state.received.bytes;
       if (replica.state.ended) replica.state.commitAll(store);
@@ -612,17 +448,9 @@ export class Replicas {
     outbox.persist({ type: 'regrouped', former: ids, successors: own });
   }
 
-  /**
-   * Deletes the records of a log, once its removal from this server is durable. If the records were
-   * deleted first, a crash in between would leave a replica that seems complete but has no records.
-   */
+  /** Call when the removal of a log from this server is durable. */
   onGaveUp(id: LogId): void {
-    const { store } = this.host;
-    const buckets = this.givingUp.get(id) ?? [];
-    for (const bucket of buckets) store.clear(bucket);
-    for (const bucket of buckets) this.onForgotten(bucket);
-    this.givingUp.delete(id);
-    this.takeRolesFor(buckets);
+    this.takeRolesFor(this.remover.deleteRecords(id));
   }
 
   /** Treats a copy that was kept like any other again. */
@@ -636,19 +464,6 @@ export class Replicas {
     // Meanwhile the buckets may have been assigned to other logs.
     const rows = new Set(buckets.flatMap((bucket) => this.running.rows[bucket] ?? []));
     for (const row of rows) this.takeRole(row, true, null);
-  }
-
-  /** Schedules the primary's `flush` for the end of this batch of inputs. */
-  markDirty(primary: ServedPrimary): void {
-    if (!this.primaries.has(primary)) return;
-    this.wake(primary);
-    this.dirty.add(primary);
-  }
-
-  private wake(primary: ServedPrimary): void {
-    if (primary.awake) return;
-    primary.awake = true;
-    this.awake.add(primary);
   }
 
   /**
@@ -670,7 +485,7 @@ export class Replicas {
     // This replica has no entries, but its buckets still hold records of an earlier log, so
     // applying the log from its start would give a wrong state. Reporting a gap makes the primary
     // start a catch-up.
-    if (state.empty && this.hasRecords(state.buckets)) {
+    if (state.empty && hasRecords(host.store, state.buckets)) {
       refuse(from, message, 0, RefusedBecause.Gap, host);
     } else if (state.verified || check?.mayFollow === true) onPrepare(state, from, message, host);
     else check?.hurry();
@@ -728,30 +543,6 @@ export class Replicas {
   }
 
   /**
-   * The logs that this server does not serve although it is an in-sync replica: after a restart it
-   * is still checking them against the other replicas, or it has closed them for a clean stop. For
-   * a log that is being split or merged, the new logs are listed.
-   */
-  get unverified(): LogId[] {
-    return this.logsIn((row) => {
-      // While a log's leftover records are being deleted, it has no `Replica` here. It then counts
-      // as not yet checked against the other replicas.
-      const role = this.byLog.get(row.log)?.role ?? roleIn(row, this.host.self, false);
-      return role === 'checking' || role === 'sealed';
-    });
-  }
-
-  /** Returns the logs of the view that stand for the running logs that are wanted. */
-  private logsIn(isWanted: (row: LogRow) => boolean): LogId[] {
-    const { view } = this.host;
-    const logs = Array.from(this.running.logs.values()).flatMap((row) => {
-      if (!isWanted(row)) return [];
-      return row.ending === null ? row.log : groupOf(row, view.logs.values()).map(({ log }) => log);
-    });
-    return Array.from(new Set(logs));
-  }
-
-  /**
    * True while this server, after a restart, is still checking one of its logs against the other
    * replicas, to find entries that its disk has lost. Logs of which it is a learner count, too.
    */
@@ -789,78 +580,6 @@ export class Replicas {
     state.committed = state.commitPoint;
   }
 
-  /** Schedules the log's committed entries to be applied with the next tick. */
-  applyLater(state: ReplicaState): void {
-    this.lagging.add(state);
-  }
-
-  /**
-   * Call when the records that a log's entries change have been read from disk into memory. Resumes
-   * committing, applying and acknowledging those entries.
-   */
-  onFetched(state: ReplicaState): void {
-    const { host } = this;
-    const replica = this.byLog.get(state.id);
-    if (replica?.state !== state) return;
-    fetchAhead(state, host);
-    this.primaryOf(state.id)?.tryCommit();
-    if (replica.role !== 'secondary' && replica.role !== 'learner') return;
-    if (state.commitPoint < state.committed) this.applyLater(state);
-    const primary = rowOf(this.running, state.id)?.replicas[0];
-    if (primary === undefined || replica.learner.busy || state.followed !== state.promised) return;
-    acknowledge(state, primary, this.learning.has(replica), host);
-  }
-
-  /**
-   * Applies up to `APPLIED_AT_ONCE` committed entries on secondaries and learners. The next tick
-   * does the rest.
-   */
-  private applyCommitted(): void {
-    let left = APPLIED_AT_ONCE;
-    for (const state of this.lagging) {
-      if (left === 0) return;
-      const replica = this.byLog.get(state.id);
-      if (replica?.state === state && replica.role !== 'primary' && !replica.learner.busy) {
-        if (this.learning.has(replica) && hasBacklog(state)) continue;
-        left -= applyFetched(state, this.host, left);
-        if (left === 0) return;
-      }
-      this.lagging.delete(state);
-    }
-  }
-
-  /** Applies one step of each learner's backlog, so heartbeats and requests are not starved. */
-  private applyBacklog(): void {
-    const { host } = this;
-    for (const { state, learner } of this.learning) {
-      if (learner.busy || !hasBacklog(state)) continue;
-      applyFetched(state, host, LEARNED_AT_ONCE);
-      const primary = rowOf(this.running, state.id)!.replicas[0]!;
-      if (state.followed === state.promised) acknowledge(state, primary, true, host);
-      host.outbox.flushIn(1);
-    }
-  }
-
-  /** Number of committed entries that are not applied yet. */
-  private get backlog(): number {
-    let entries = 0;
-    for (const { committed, commitPoint } of this.lagging) entries += committed - commitPoint;
-    return entries;
-  }
-
-  /** Persists and sends the primaries' new entries. Call at the end of a batch of inputs. */
-  flush(): void {
-    if (this.backlog > MOST_LATER) this.applyCommitted();
-    if (this.learning.size > 0) this.applyBacklog();
-    for (const primary of this.dirty) {
-      // Removes the primary from `dirty` before its flush, because the flush may log waiting writes
-      // and so add it again.
-      this.dirty.delete(primary);
-      if (this.primaries.has(primary)) primary.flush();
-      if (primary.isEnding) this.beginSuccessors(primary.state.id);
-    }
-  }
-
   private beginSuccessors(former: LogId): void {
     const ending = rowOf(this.running, former)?.ending ?? [];
     if (ending.every(({ log }) => this.byLog.get(log)?.state.hasEnded)) this.onEnded(former);
@@ -878,30 +597,16 @@ export class Replicas {
       metas.set(state.id, state.empty ? null : state.meta());
     }
     // Marks dropped logs as deleted, unless this server holds them again by now.
-    for (const id of this.gaveUp) if (!metas.has(id)) metas.set(id, null);
-    this.gaveUp.clear();
+    for (const id of this.remover.gaveUp) if (!metas.has(id)) metas.set(id, null);
+    this.remover.gaveUp.clear();
     return metas;
-  }
-
-  /** Deletes expired values in at most `SWEEPS_AT_ONCE` ranges of keys. */
-  sweep(): void {
-    let left = SWEEPS_AT_ONCE;
-    for (const primary of Array.from(this.primaries)) {
-      const before = left;
-      while (left > 0 && primary.serving.records.sweep()) left -= 1;
-      if (left === 0) return;
-      if (left === before) continue;
-      // Moves the primary to the end, so that other primaries have their turn next time.
-      this.primaries.delete(primary);
-      this.primaries.add(primary);
-    }
   }
 
   /**
    * Asserts that each replica has the role that the view gives it. For the simulator and the tests.
    */
   verify(): void {
-    const { byLog, running, primaries, learning, checking, awake } = this;
+    const { byLog, running, learning, checking } = this;
     for (const row of running.logs.values()) {
       const replica = byLog.get(row.log);
       if (replica?.role === 'sealed') continue;
@@ -916,9 +621,7 @@ export class Replicas {
     for (const one of [...learning, ...checking]) {
       assert(byLog.get(one.state.id) === one, 'a forgotten replica has no role');
     }
-    for (const one of [...primaries, ...awake, ...this.queued]) {
-      assert(byLog.get(one.state.id)?.primary === one, 'a former primary gets no turns');
-    }
+    this.scheduler.verify((log) => byLog.get(log)?.primary);
   }
 
   private verifyRole(replica: Replica, row: LogRow): void {
@@ -934,8 +637,6 @@ export class Replicas {
     assert(this.primaries.has(primary), 'every primary sends beacons');
     assert(primary.epoch === row.epoch, 'a primary leads under the epoch of its row');
     assert(primary.ballot === state.promised, 'a primary has promised no other ballot');
-    const hasWork = primary.awake || !primary.ready || state.last > state.commitPoint;
-    assert(!hasWork || this.awake.has(primary), 'a primary with work gets ticks');
   }
 
   /**
@@ -1009,8 +710,7 @@ export class Replicas {
   private lead(replica: Replica, row: LogRow, wait: TakeoverWait): void {
     const { host, incarnation, serve } = this;
     replica.primary = new Primary(replica.state, row, host, incarnation, wait, serve);
-    this.primaries.add(replica.primary);
-    this.markDirty(replica.primary);
+    this.scheduler.add(replica.primary);
   }
 
   private carryTo({ id, received }: ReplicaState): void {
@@ -1034,11 +734,8 @@ export class Replicas {
   }
 
   /** True while the log's buckets have records of a kept copy, or ones that are to be deleted. */
-  private isBlocked(row: LogRow): boolean {
-    if (this.kept.blocks(row)) return true;
-    if (this.givingUp.size === 0) return false;
-    const all = Array.from(this.givingUp.values());
-    return all.some((buckets) => buckets.some((bucket) => hasBucket(row.buckets, bucket)));
+  isBlocked(row: LogRow): boolean {
+    return this.kept.blocks(row) || this.remover.blocks(row);
   }
 
   private takeoverWait(): TakeoverWait {
@@ -1065,69 +762,23 @@ export class Replicas {
     const { primary } = replica;
     if (primary === null) return;
     replica.primary = null;
-    this.primaries.delete(primary);
-    primary.end();
-    // A former primary must get no more ticks. It has no followers left to wait for, so a tick
-    // would make it serve again.
-    this.awake.delete(primary);
-    this.queued.delete(primary);
+    this.scheduler.end(primary);
   }
 
-  /**
-   * Returns the buckets of a log whose records this server should delete. No other code decides to
-   * delete a copy of a bucket, except for keys of causal namespaces (M2).
-   */
-  private deletable(row: LogRow, state: ReplicaState | undefined): readonly BucketId[] {
-    const { self } = this.host;
-    const { buckets, replicas, target, ending } = row;
-    if (replicas.includes(self)) {
-      // Deletes leftover records if this server is listed as in sync but has no complete log. That
-      // happens if its disk was restored from an old copy, or if the log starts empty after
-      // `--accept-data-loss` (D6).
-      return !isComplete(state) && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
-    }
-    if (ending === null && target.every((server) => replicas.includes(server))) {
-      if (this.planDueMs !== null || !buckets.every((one) => this.host.integrity.isReleased(one)))
-        return [];
-      return state !== undefined || this.hasRecords(buckets) ? buckets : [];
-    }
-    return [];
-  }
-
-  /**
-   * Drops this server's state of a log if it predates a data loss, if its records are to be
-   * deleted, or if it is an unfinished copy on a full disk.
-   */
+  /** Gives up the copy of a log if `CopyRemover` decides so, unless the replicas may need it. */
   private discard(row: LogRow): void {
-    const { outbox, self } = this.host;
-    const { log } = row;
-    const replica = this.byLog.get(log);
-    const buckets = this.deletable(row, replica?.state);
-    const isStale = replica && !row.replicas.includes(self) && isVoid(replica.state, row);
-    // An unfinished copy on a full disk is dropped, because following its log would fill the disk
-    // further.
-    const lacksSpace = replica?.state.isPartial === true && this.host.diskSpace.isFull(self);
-    if (buckets.length === 0 && !isStale && !lacksSpace) return;
-    const isInSync = row.replicas.includes(self) && isComplete(replica?.state);
-    assert(!isInSync, 'a complete copy that is in sync is never given up');
-    if (replica !== undefined && this.kept.isInDoubt(replica.state)) {
-      this.setAside(replica);
-      this.kept.ask(this.withdraw(replica));
-      return;
-    }
-    if (replica !== undefined) {
-      this.forget(replica);
-      keepCommitted(replica.state, replica.state.knownCommitted, outbox);
-    }
-    this.gaveUp.add(log);
-    outbox.persist({ type: 'dropped', log, buckets });
-    if (buckets.length === 0) return;
-    this.givingUp.set(log, buckets);
-    outbox.sendAfter(self, { type: 'gaveUp', log });
+    const replica = this.byLog.get(row.log);
+    const buckets = this.remover.toDelete(row, replica?.state);
+    if (buckets === null || (replica && this.keepIfInDoubt(replica))) return;
+    this.remover.remove(row.log, replica && this.withdraw(replica), buckets);
   }
 
-  private hasRecords(buckets: readonly BucketId[]): boolean {
-    return buckets.some((bucket) => this.host.store.counts(bucket).records > 0);
+  /** Hands the copy to `KeptCopies`, and returns true, if the replicas may lack its writes. */
+  private keepIfInDoubt(replica: Replica): boolean {
+    if (!this.kept.isInDoubt(replica.state)) return false;
+    this.setAside(replica);
+    this.kept.ask(this.withdraw(replica));
+    return true;
   }
 
   /**
@@ -1143,10 +794,6 @@ export class Replicas {
     state.cutAfter(state.commitPoint);
   }
 
-  private forget(replica: Replica): void {
-    this.gaveUp.add(this.withdraw(replica).id);
-  }
-
   /** Ends the replica, and returns its state. The disk keeps that. */
   private withdraw(replica: Replica): ReplicaState {
     const { state } = replica;
@@ -1157,15 +804,11 @@ export class Replicas {
   }
 }
 
-function roleIn({ replicas, target }: LogRow, self: Ordinal, isVerified: boolean): Role {
+export function roleIn({ replicas, target }: LogRow, self: Ordinal, isVerified: boolean): Role {
   if (isVerified && replicas[0] === self) return 'primary';
   if (replicas.includes(self)) return isVerified ? 'secondary' : 'checking';
   if (target.includes(self)) return isVerified ? 'learner' : 'checkingLearner';
   return 'idle';
-}
-
-function isComplete(state: ReplicaState | undefined): boolean {
-  return state !== undefined && !state.empty && !state.isPartial;
 }
 
 /** True if a restarted primary may continue from this copy. A learner is behind by nature. */
@@ -1176,12 +819,4 @@ function isWitness({ state, role }: Replica, row: LogRow): boolean {
 /** True when the primary has confirmed every entry of this replica as committed. */
 function isAllCommitted({ state, learner }: Replica): boolean {
   return state.verified && !learner.busy && state.knownCommitted === state.last;
-}
-
-/**
- * True if the log has restarted after `--accept-data-loss` since this copy was made (D6). The copy
- * may then hold entries that were discarded.
- */
-function isVoid(state: ReplicaState, row: LogRow): boolean {
-  return !state.empty && ballotEpoch(state.newestBallot) < row.founded;
 }

@@ -9,6 +9,7 @@ import { Fetches } from '../protocol/fetches.js';
 import { isCausal } from '../protocol/causal-messages.js';
 import { TransactionRouter } from '../transactions/transaction-router.js';
 import { CopiedRecords } from './copied-records.js';
+import { EntryApplier } from './entry-applier.js';
 import { EarlyMessages } from '../replication/early-messages.js';
 import { FullDisks } from '../common/full-disks.js';
 import type { Environment, PlaceId, ServerSettings } from '../protocol/server-context.js';
@@ -36,6 +37,7 @@ import type { Recovered } from './log-replay.js';
 import { CacheBudget } from '../common/cache-budget.js';
 import { OperationRouter } from './operation-router.js';
 import type { OnCompleted } from '../protocol/integrity.js';
+import type { PrimaryScheduler } from './primary-scheduler.js';
 import { Quotas } from './quotas.js';
 import { Replicas } from './replicas.js';
 import { CommitStalls } from './commit-stalls.js';
@@ -105,6 +107,8 @@ export class StorageServer implements Environment {
   );
   readonly quotas = new Quotas(this);
   readonly replicas: Replicas;
+  readonly applier: EntryApplier;
+  readonly scheduler: PrimaryScheduler;
   readonly lease: PrimaryLease;
   readonly wallClock: WallClock;
   readonly leaseTimers: Shares;
@@ -173,6 +177,8 @@ export class StorageServer implements Environment {
     const { copyCheck, repair, onForgotten } = this.integrity;
     const serve = (primary: ServedPrimary) => new Serving(primary, this);
     this.replicas = new Replicas(this, this.incarnation, recovered, onForgotten, serve);
+    this.applier = new EntryApplier(this, this.replicas);
+    this.scheduler = this.replicas.scheduler;
     const { learning } = this.replicas;
     this.backfill = new Backfill(this, learning, draw, (log) => copyCheck.onCopied(log));
     this.reporter = new HeartbeatSender(this, this.incarnation, this, () => [
@@ -312,7 +318,8 @@ export class StorageServer implements Environment {
       this.commits.flush();
       this.leave();
     }
-    this.replicas.flush();
+    this.applier.flush();
+    this.scheduler.flush();
     this.pace.flush();
     this.integrity.guarded(() => this.causal.flush());
     if (this.requests.slices.resume()) outbox.flushIn(0);
@@ -333,7 +340,8 @@ export class StorageServer implements Environment {
     const pulseMs = this.pace.tick(joiningMs);
     const sendCommit = now - this.toldMs >= SEND_COMMIT_MS;
     if (sendCommit) this.toldMs = now;
-    if (sendCommit) this.replicas.sweep();
+    if (sendCommit) this.scheduler.sweep();
+    this.applier.tick(sendCommit);
     this.replicas.tick(sendCommit, sendCommit || this.throttle.free);
     this.backfill.tick();
     if (sendCommit) this.replicas.limitResults();
@@ -355,6 +363,7 @@ export class StorageServer implements Environment {
   /** True while something waits for a timer, or is retried until it succeeds. */
   private readonly isWaiting = (): boolean => {
     if (this.requests.open.hasOperations || this.causal.isNeeded) return true;
+    if (this.applier.isWaiting) return true;
     return this.replicas.isWaiting || this.integrity.isRetryDue || this.integrity.isRepairing;
   };
 

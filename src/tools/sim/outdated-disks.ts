@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer';
 
 import { Code } from '../../core/common/codes.js';
 import { getOrAdd } from '../../core/common/get-or-add.js';
+import { heldCopies } from '../../core/server/replica-report.js';
 import type { Key } from '../../core/common/ids.js';
 import { Operation, type Result } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
@@ -327,5 +328,5 @@ export class OutdatedDisks {
 }
 
 function isTidy({ process, isVerified }: Host): boolean {
-  return isVerified && process!.machine.replicas.copies().length === 0;
+  return isVerified && heldCopies(process!.machine.replicas, process!.machine).length === 0;
 }

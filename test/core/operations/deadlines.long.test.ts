@@ -12,7 +12,7 @@ import type { TransactRequest } from '../../../src/core/ordered/evaluation.js';
 import { KeyExpiry } from '../../../src/core/ordered/leases/key-expiry.js';
 import { RangeReader } from '../../../src/core/ordered/range-reader.js';
 import { Row } from '../../../src/core/ordered/rows.js';
-import { Replicas } from '../../../src/core/server/replicas.js';
+import { PrimaryScheduler } from '../../../src/core/server/primary-scheduler.js';
 import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
 import { toBytes } from '../../../src/tools/checkers/history.js';
 import { Cluster } from '../cluster.js';
@@ -322,7 +322,7 @@ test('hashed values do not outrun their cleanup', () => {
       cluster.submit(1, as('', cluster.set(prefix + at, 'v'), { ttlMs }));
     cluster.pass(20);
   };
-  jest.spyOn(Replicas.prototype, 'sweep').mockReturnValue();
+  jest.spyOn(PrimaryScheduler.prototype, 'sweep').mockReturnValue();
   write('old', 1);
   for (const { serving } of cluster.node(1).machine.primaries) serving.records.sweep();
   cluster.settle();

@@ -36,12 +36,12 @@ test('replicas take the roles of the example in replicas.ts', () => {
 const BREAKS: Record<string, (server: StorageServer) => unknown> = {
   'a replica has the role that its row gives': (one) => (replicaOf(one).state.verified = false),
   'no replica uses records that are to be deleted': (one) =>
-    one['replicas']['givingUp'].set(1, [0]),
+    one['replicas']['remover']['givingUp'].set(1, [0]),
   'a former primary gets no turns': (one) => (replicaOf(one).primary = null),
   'exactly the learners are backfilled': (one) => one['replicas'].learning.add(replicaOf(one)),
   'a partial copy is never in sync': (one) => (replicaOf(one).state.cursor = ''),
   'a primary has promised no other ballot': (one) => (replicaOf(one).state.promised += 1),
-  'a primary with work gets ticks': (one) => one['replicas']['awake'].clear(),
+  'a primary with work gets ticks': (one) => one.scheduler['awake'].clear(),
   'a holder has the state of each of its causal buckets': (one) => one.causal['buckets'].clear(),
   'a durable causal write is in the store': (one) => (one.causal['writes'].durable += 1),
   'the next causal write gets an unused number': (one) => (one.causal['writes'].number -= 1),

@@ -1,6 +1,7 @@
 import { CatchUpSender } from '../../../core/replication/catch-up-sender.js';
 import { Backfill } from '../../../core/replication/backfill.js';
 import { Donor } from '../../../core/replication/donor.js';
+import { CopyRemover } from '../../../core/server/copy-remover.js';
 import { Replicas } from '../../../core/server/replicas.js';
 import { type LogRow, NO_CHANGE, tableOf } from '../../../core/view/view.js';
 import { LeaderProcess } from '../leader-process.js';
@@ -36,7 +37,7 @@ export const CHANGES: readonly Sabotage[] = [
     breaks: 'M2: a server deletes a copy because it is not in sync',
     longMove: true,
     install: () =>
-      wrap(Replicas.prototype, 'deletable', (original, self, [row, state]) => {
+      wrap(CopyRemover.prototype, 'deletable', (original, self, [row, state]) => {
         const isBehind = state?.exact && !state.empty && !row.replicas.includes(self['host'].self);
         return isBehind ? row.buckets : original(row, state);
       }),

@@ -1,5 +1,5 @@
 import { KeptCopies } from '../../../core/server/kept-copies.js';
-import { Replicas } from '../../../core/server/replicas.js';
+import { EntryApplier } from '../../../core/server/entry-applier.js';
 import { LogMarks } from '../../../core/view-leader/failures/log-marks.js';
 import { NextView } from '../../../core/view-leader/next-view.js';
 import { WriteFloors } from '../../../core/view-leader/failures/write-floors.js';
@@ -42,7 +42,7 @@ export const OUTDATED: readonly Sabotage[] = [
     name: 'commits-unlogged',
     breaks: 'D2: after a power loss, a copy cannot prove that its last writes were committed',
     outdated: true,
-    install: () => wrap(Replicas.prototype, 'logCommits', () => undefined),
+    install: () => wrap(EntryApplier.prototype, 'logCommits', () => undefined),
   },
   {
     name: 'last-of-three-writes',
