@@ -22,7 +22,7 @@ import { bucketOf } from '../view/key-location.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { Group, isBlind, type Part, type Refusal, Transaction } from './group.js';
-import { Lanes } from './lanes.js';
+import { Lanes } from './group-queues.js';
 import { LIMITS } from '../common/limits.js';
 import { MOST_RESENDS, resendPauseMs } from './resend-pause.js';
 import { REGROUPED, type ServedLog, TOO_FEW } from './served-log.js';
