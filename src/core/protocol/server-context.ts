@@ -166,7 +166,7 @@ export interface Commits {
   /** Returns a name for a group of transactions that no other group ever has. */
   newName(): string;
   /** Calls `flush` at the end of this batch of inputs, before the logs send their entries. */
-  flushLater(lanes: { flush(): void }): void;
+  flushLater(queues: { flush(): void }): void;
 }
 
 /** See `CopiedRecords`. */

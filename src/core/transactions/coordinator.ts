@@ -22,7 +22,7 @@ import { bucketOf } from '../view/key-location.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { Group, isBlind, type Part, type Refusal, Transaction } from './group.js';
-import { Lanes } from './group-queues.js';
+import { GroupQueues } from './group-queues.js';
 import { LIMITS } from '../common/limits.js';
 import { MOST_RESENDS, resendPauseMs } from './resend-pause.js';
 import { REGROUPED, type ServedLog, TOO_FEW } from './served-log.js';
@@ -50,7 +50,7 @@ const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 /**
  * The coordinator's half of a two-phase commit (D3): the primary of the first key's log, or of the
  * log that has the lock on which the transaction depends (L1). Transactions commit in groups: see
- * `Lanes`. They take effect when the group's decision entry is committed on this log's replicas.
+ * `GroupQueues`. They take effect when this log has committed the group's decision entry.
  *
  * - A member commits only if every participant has prepared it in this group.
  * - A transaction is in one group at a time. The decision records its result, and no client gets a
@@ -63,7 +63,7 @@ const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 export class Coordinator {
   private readonly transactions = new Map<string, Transaction>();
   private readonly groups = new Map<string, Group>();
-  private readonly lanes: Lanes;
+  private readonly queues: GroupQueues;
   private arrivals = 0;
   /**
    * Groups of transactions whose decision all participants have confirmed. The next Forget entry
@@ -85,7 +85,7 @@ export class Coordinator {
       this.askNext(group);
       return group;
     };
-    this.lanes = new Lanes(host, begin, () => host.commits.flushLater(this.lanes));
+    this.queues = new GroupQueues(host, begin, () => host.commits.flushLater(this.queues));
   }
 
   /**
@@ -125,7 +125,7 @@ export class Coordinator {
     transaction.number = ++this.arrivals;
     transaction.beganMs = this.host.now;
     this.transactions.set(name, transaction);
-    this.lanes.add(transaction);
+    this.queues.add(transaction);
     return transaction;
   }
 
@@ -178,7 +178,7 @@ export class Coordinator {
     if (isLast && isLocked) this.askNext(group);
     else if (isLast) {
       group.isWaiting = true;
-      this.lanes.onWaiting(group);
+      this.queues.onWaiting(group);
     } else if (!isLocked && ++group.relapses > 1) {
       // An earlier participant has lost its locks in a failover. The group now waits for them while
       // it holds later ones, which breaks the lock order and could deadlock, so its transactions
@@ -234,7 +234,7 @@ export class Coordinator {
   private regroup(member: Transaction): void {
     member.group = null;
     member.departures += 1;
-    this.lanes.add(member);
+    this.queues.add(member);
   }
 
   /** Returns why a transaction must abort although all participants voted yes; otherwise null. */
@@ -313,7 +313,7 @@ export class Coordinator {
     const group = this.groups.get(nameIn(entry));
     if (group === undefined) return;
     this.announce(group);
-    this.lanes.onDecided(group);
+    this.queues.onDecided(group);
     this.answer(group);
     group.members = [];
   }
@@ -352,7 +352,7 @@ export class Coordinator {
     const { now, settings, view } = this.host;
     this.forgetIfDue();
     this.refuseOverdue();
-    this.lanes.tick();
+    this.queues.tick();
     const leastMs = this.leastPauseMs();
     for (const group of this.groups.values()) {
       const { phase, participants, asked, misses } = group;
@@ -437,7 +437,7 @@ export class Coordinator {
     this.transactions.clear();
     this.groups.clear();
     this.finished = [];
-    this.lanes.clear();
+    this.queues.clear();
   }
 
   private noteSent(group: Group): void {

@@ -14,7 +14,7 @@ const MOST_UNDER_WAY = 4;
 const MOST_DEPARTURES = 2;
 
 /** The transactions of one user between the same logs. */
-class Lane {
+class GroupQueue {
   gathered: Transaction[] = [];
   /** Sum of their `weightOf`. */
   weight = 0;
@@ -81,10 +81,10 @@ class Lane {
  * Members share a key only if all their writes are blind. A group waits for keys only if shared
  * keys connect all its members, so that it holds up no unrelated transaction.
  */
-export class Lanes {
-  private readonly lanes = new Map<string, Lane>();
-  private readonly ofGroups = new Map<Group, Lane>();
-  private readonly due = new Set<Lane>();
+export class GroupQueues {
+  private readonly queues = new Map<string, GroupQueue>();
+  private readonly ofGroups = new Map<Group, GroupQueue>();
+  private readonly due = new Set<GroupQueue>();
 
   /** `begin` requests the votes for a new group. `onDue` has `flush` called after this batch. */
   constructor(
@@ -96,59 +96,59 @@ export class Lanes {
   add(transaction: Transaction): void {
     let name = ownerOf(transaction.operation.client);
     for (const { log } of transaction.parts) name += ` ${log}`;
-    let lane = this.lanes.get(name);
-    if (lane === undefined) this.lanes.set(name, (lane = new Lane()));
-    lane.gather(transaction);
-    this.review(lane);
+    let queue = this.queues.get(name);
+    if (queue === undefined) this.queues.set(name, (queue = new GroupQueue()));
+    queue.gather(transaction);
+    this.review(queue);
   }
 
   /** Lets later groups pass one that waits at a participant. */
   onWaiting(group: Group): void {
-    const lane = this.ofGroups.get(group);
-    if (lane?.underWay.delete(group) === true) this.review(lane);
+    const queue = this.ofGroups.get(group);
+    if (queue?.underWay.delete(group) === true) this.review(queue);
   }
 
   onDecided(group: Group): void {
-    const lane = this.ofGroups.get(group);
-    if (lane === undefined) return;
+    const queue = this.ofGroups.get(group);
+    if (queue === undefined) return;
     this.ofGroups.delete(group);
-    lane.underWay.delete(group);
+    queue.underWay.delete(group);
     for (const { keys } of group.members) {
-      for (const key of keys) if (lane.askers.get(key) === group) lane.askers.delete(key);
+      for (const key of keys) if (queue.askers.get(key) === group) queue.askers.delete(key);
     }
-    if (lane.awaited.has(group)) lane.gatherFollowers();
-    this.review(lane);
+    if (queue.awaited.has(group)) queue.gatherFollowers();
+    this.review(queue);
   }
 
   /** Stops long waits, because the awaited group may be stuck for a reason of its own. */
   tick(): void {
     const oldMs = this.host.now - MOST_RESENDS * this.host.settings.resendMs;
-    for (const [name, lane] of this.lanes) {
-      for (const [group, ms] of lane.underWay) if (ms <= oldMs) lane.underWay.delete(group);
-      if (lane.followedMs <= oldMs) lane.gatherFollowers();
-      const used = lane.askers.size + lane.gathered.length + lane.followers.length;
-      if (used === 0) this.lanes.delete(name);
-      else this.review(lane);
+    for (const [name, queue] of this.queues) {
+      for (const [group, ms] of queue.underWay) if (ms <= oldMs) queue.underWay.delete(group);
+      if (queue.followedMs <= oldMs) queue.gatherFollowers();
+      const used = queue.askers.size + queue.gathered.length + queue.followers.length;
+      if (used === 0) this.queues.delete(name);
+      else this.review(queue);
     }
   }
 
   flush(): void {
-    for (const lane of this.due) while (lane.isDue) this.divide(lane, lane.take(this.host.now));
+    for (const queue of this.due) while (queue.isDue) this.divide(queue, queue.take(this.host.now));
     this.due.clear();
   }
 
   clear(): void {
-    for (const all of [this.lanes, this.ofGroups, this.due]) all.clear();
+    for (const all of [this.queues, this.ofGroups, this.due]) all.clear();
   }
 
-  private review(lane: Lane): void {
-    if (!lane.isDue) return;
-    this.due.add(lane);
+  private review(queue: GroupQueue): void {
+    if (!queue.isDue) return;
+    this.due.add(queue);
     this.onDue();
   }
 
   /** Begins one group for the transactions, apart from those that have to wait for keys. */
-  private divide(lane: Lane, taken: readonly Transaction[]): void {
+  private divide(queue: GroupQueue, taken: readonly Transaction[]): void {
     const { roots, alone } = connect(taken);
     for (const [at, { departures }] of taken.entries()) {
       if (departures >= MOST_DEPARTURES) alone.add(roots[at]!);
@@ -163,9 +163,9 @@ export class Lanes {
     }
     for (const { members, mayWait } of groups.values()) {
       const group = this.begin(members, mayWait);
-      this.ofGroups.set(group, lane);
-      lane.underWay.set(group, this.host.now);
-      for (const { keys } of members) for (const key of keys) lane.askers.set(key, group);
+      this.ofGroups.set(group, queue);
+      queue.underWay.set(group, this.host.now);
+      for (const { keys } of members) for (const key of keys) queue.askers.set(key, group);
     }
   }
 }

@@ -44,8 +44,8 @@ export class TransactionRouter implements Commits {
     return `${this.name}-${++this.groups}`;
   }
 
-  flushLater(lanes: { flush(): void }): void {
-    this.due.add(lanes);
+  flushLater(queues: { flush(): void }): void {
+    this.due.add(queues);
   }
 
   get isDue(): boolean {
@@ -54,7 +54,7 @@ export class TransactionRouter implements Commits {
 
   /** Starts the two-phase commits for the transactions that arrived in this batch of inputs. */
   flush(): void {
-    for (const lanes of this.due) lanes.flush();
+    for (const queues of this.due) queues.flush();
     this.due.clear();
   }
 
