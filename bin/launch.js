@@ -13,9 +13,10 @@ module.exports = async function launch(name) {
     process.stderr.write(`kvs-${name}: ${why}\n`);
     process.exitCode = 1;
   };
+  const [major, minor] = process.versions.node.split('.').map(Number);
   // npm only warns about `engines`, and an older Node.js would fail later, with an obscure error.
-  if (Number.parseInt(process.versions.node) < 26) {
-    return fail(`needs Node.js 26 or newer; this is ${process.versions.node}`);
+  if (major < 26 || (major === 26 && minor < 10)) {
+    return fail(`needs Node.js 26.10 or newer; this is ${process.versions.node}`);
   }
   // Profiles name the modules, and preloaded tests change them: both need them as they were built.
   const looksInside = process.execArgv.some((option) => /^--(cpu-prof|import)/.test(option));

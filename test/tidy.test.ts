@@ -237,12 +237,6 @@ describe('imports', () => {
     expect(Array.from(targets.keys())).toEqual([]);
   });
 
-  test('no stat of the command line can break a later import on Node.js 26.1', () => {
-    const cli = src.filter(({ path }) => path.startsWith('src/cli/'));
-    // A name that ends with a slash is no pipe.
-    expect(matches(cli, /[sS]tatSync\((?!name\)|.*STAT_OPTIONS)/, 'text')).toEqual([]);
-  });
-
   test('only types come from classic-level, which would load its own binary', () => {
     const loading = [...src, ...tests].filter(({ text }) =>
       importsOf(withoutTypes(text)).some((name) => name.startsWith('classic-level')),

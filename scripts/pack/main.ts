@@ -139,8 +139,8 @@ async function writeServer(
   pinned: readonly [string, string][],
 ): Promise<void> {
   const library = { entry: CLIENT, nameFor: () => '@kvsdb/client' };
-  // npm leaves out symbolic links. Without a filter, Node.js 26.1 ignores `dereference` in folders.
-  const options = { recursive: true, dereference: true, filter: () => true };
+  // npm leaves out symbolic links.
+  const options = { recursive: true, dereference: true };
   for (const path of ['bin', 'dist/programs', LEVELDB, 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
     cpSync(join(ROOT, path), join(root, path), options);
   }

@@ -3,7 +3,6 @@ import process from 'node:process';
 import { Writable } from 'node:stream';
 
 import { CommandError, Exit } from './exit-code.js';
-import { STAT_OPTIONS } from './files/stat-options.js';
 import type { Terminal } from './output.js';
 
 /**
@@ -11,7 +10,7 @@ import type { Terminal } from './output.js';
  * prints that failure, unless the reader has closed the pipe, as `head` does.
  */
 export function checkedOutput(report: (failure: CommandError) => void): Terminal {
-  const stdout = fstatSync(1, STAT_OPTIONS).isFile() ? wholeWrites() : process.stdout;
+  const stdout = fstatSync(1).isFile() ? wholeWrites() : process.stdout;
   return stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
     if (code === 'EPIPE') process.exit(Exit.ClosedPipe);
     const what = `the output is not complete: ${message}`;

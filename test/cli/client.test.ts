@@ -37,9 +37,9 @@ test('says that the output is not complete if its disk is full', () => {
 
 test.each(['kvs-client', 'kvs-server', 'kvs-viewleader'])('%s refuses an old Node.js', (name) => {
   const program = fileURLToPath(new URL(`../../bin/${name}.js`, import.meta.url));
-  const old = `data:text/javascript,Object.defineProperty(process.versions,'node',{value:'24.1.0'})`;
+  const old = `data:text/javascript,Object.defineProperty(process.versions,'node',{value:'26.9.0'})`;
   const { status, stderr } = spawnSync(process.execPath, ['--import', old, program, '--version']);
-  expect(String(stderr)).toBe(`${name}: needs Node.js 26 or newer; this is 24.1.0\n`);
+  expect(String(stderr)).toBe(`${name}: needs Node.js 26.10 or newer; this is 26.9.0\n`);
   expect(status).toBe(1);
 });
 

@@ -14,7 +14,6 @@ import { dirname, join } from 'node:path';
 import type { Readable, Writable } from 'node:stream';
 
 import { CommandError, Exit } from '../exit-code.js';
-import { STAT_OPTIONS } from '../files/stat-options.js';
 import { draftOf, errorOfDraft, refuseExisting } from '../files/whole-files.js';
 
 /** Where a backup goes. A failure of any method aborts the backup. */
@@ -180,5 +179,5 @@ async function publish(partial: string, name: string): Promise<void> {
 
 /** True for a named pipe or a device. */
 function isStream(path: string): boolean {
-  return statSync(path, STAT_OPTIONS)?.isFile() === false;
+  return statSync(path, { throwIfNoEntry: false })?.isFile() === false;
 }

@@ -3,7 +3,6 @@ import { statSync } from 'node:fs';
 import type { Readable } from 'node:stream';
 
 import { CommandError } from '../exit-code.js';
-import { STAT_OPTIONS } from '../files/stat-options.js';
 import type { Terminal } from '../output.js';
 import type { S3Bucket } from './s3-bucket.js';
 import { newestIn } from './series.js';
@@ -42,7 +41,7 @@ export async function folderAt(
     return isFolder ? (await bucketOf(s3, context)).folder(s3.key) : null;
   }
   if (target.endsWith('/')) return localFolder(target);
-  const isDirectory = statSync(target, STAT_OPTIONS)?.isDirectory() === true;
+  const isDirectory = statSync(target, { throwIfNoEntry: false })?.isDirectory() === true;
   return isDirectory ? localFolder(`${target}/`) : null;
 }
 

@@ -13,7 +13,6 @@ import { type Keys, keysIn } from '../keys.js';
 import { Progress } from '../progress.js';
 import type { Session } from '../session.js';
 import { NewKeys } from '../files/new-keys.js';
-import { STAT_OPTIONS } from '../files/stat-options.js';
 import { WritePool } from '../files/write-pool.js';
 import { getOrAdd } from '../../core/common/get-or-add.js';
 import { NO_TTL } from '../../core/common/operation.js';
@@ -97,7 +96,7 @@ async function importFile(session: Session, file: string, options: ImportOptions
   try {
     const { format, found, rows } = await openRows(source, options);
     // A wrong encoding may show only near the end. A pipe cannot be read twice.
-    if (file !== '-' && statSync(file, STAT_OPTIONS)?.isFile() === true) {
+    if (file !== '-' && statSync(file, { throwIfNoEntry: false })?.isFile() === true) {
       for await (const _ of textOf(createReadStream(file), options)) interrupted.throwIfAborted();
     }
     session.output.note(`${file === '-' ? 'standard input' : file}: ${found}`);

@@ -16,7 +16,6 @@ import {
 import { dirname } from 'node:path';
 
 import { CommandError, Exit } from '../exit-code.js';
-import { STAT_OPTIONS } from './stat-options.js';
 
 export interface WholeFile {
   readonly path: string;
@@ -64,7 +63,7 @@ export function errorOfDraft(path: string, error: NodeJS.ErrnoException): Error 
 }
 
 export function refuseExisting(path: string): void {
-  if (lstatSync(path, STAT_OPTIONS) !== undefined) throw existing(path);
+  if (lstatSync(path, { throwIfNoEntry: false }) !== undefined) throw existing(path);
 }
 
 /** Returns the error for a command that would replace a file. */
@@ -77,7 +76,7 @@ export function existing(name: string): CommandError {
 function withDrafts(files: readonly WholeFile[], use: (draft: string, path: string) => void): void {
   const drafts = files.map((file) => ({ ...file, draft: draftOf(file.path) }));
   for (const { path } of files) {
-    if (statSync(path, STAT_OPTIONS)?.isFile() !== false) continue;
+    if (statSync(path, { throwIfNoEntry: false })?.isFile() !== false) continue;
     // The draft would replace a device or a named pipe.
     const hint = 'name a regular file; nothing was written';
     throw new CommandError('NOT_A_FILE', `${path} is not a regular file`, hint, Exit.Refused);
