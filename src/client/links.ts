@@ -1,4 +1,3 @@
-import { getOrAdd } from '../core/common/get-or-add.js';
 import { clock } from '../runtime/clock.js';
 import { perProcess } from '../runtime/this-process.js';
 import { CLIENT_PATIENCE } from '../transport/limits.js';
@@ -64,7 +63,7 @@ export class Links {
   private take(address: string, clusterId: string): Shared {
     this.clusterId = clusterId;
     const create = (): Shared => ({ links: [this.create(address)], users: 0 });
-    const entry = getOrAdd(shared(), this.keyOf(address), create);
+    const entry = shared().getOrInsertComputed(this.keyOf(address), create);
     entry.users += 1;
     entry.links[0]!.mayBeBalanced ||= this.given.includes(address);
     this.own.set(address, entry);

@@ -147,11 +147,7 @@ function keysOfSteps(request: OrderedRequest, { ordered: answer }: Result): Key[
 /** Returns the subjects of lines that have all stored keys. Each is of one namespace. */
 function subjectsOf(keys: readonly Key[], view: View | null): string[] {
   const groups = new Map<number, Key[]>();
-  for (const key of keys) {
-    const group = groups.get(namespaceOf(key));
-    if (group === undefined) groups.set(namespaceOf(key), [key]);
-    else group.push(key);
-  }
+  for (const key of keys) groups.getOrInsert(namespaceOf(key), []).push(key);
   const subjects: string[] = [];
   for (const group of groups.values()) {
     for (let at = 0; at < group.length; at += LIMITS.setrWrites) {

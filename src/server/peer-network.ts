@@ -7,7 +7,6 @@ import type { Credentials } from '../transport/security/credentials.js';
 import { PeerLink, type Sender } from '../transport/streams/peer-link.js';
 import { ExchangeClient } from '../transport/streams/exchange-client.js';
 import type { Network } from './driver.js';
-import { getOrAdd } from '../core/common/get-or-add.js';
 
 /** Interval at which links and streams that have sent nothing in the last one are closed, ms. */
 const UNUSED_MS = 30_000;
@@ -115,7 +114,7 @@ export class PeerNetwork implements Network {
     }
     const route = this.routeFor(from, to, operation);
     const name = nameOf(operation, route.lane);
-    const own = getOrAdd(this.forwarders, name, () => new Map());
+    const own = this.forwarders.getOrInsertComputed(name, () => new Map());
     let forwarder = own.get(to);
     if (forwarder?.address !== address) {
       forwarder?.frames.close();

@@ -6,7 +6,6 @@ import { type ServiceDefinition, type ServiceError, status } from '@grpc/grpc-js
 
 import { callerProblem } from '../core/common/build.js';
 import { Code } from '../core/common/codes.js';
-import { getOrAdd } from '../core/common/get-or-add.js';
 import { type Usage, WARNING_PERCENT } from '../core/common/shares.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import { endpointOf, formatAddress, parseAddress } from './address.js';
@@ -293,7 +292,7 @@ export class Listener implements ServiceHost {
           ?.close('the connection limit is reached, and another client needs a connection');
     }
     this.known.set(socket, { sender, owner });
-    const holders = getOrAdd(this.owned, owner, () => new Holders(this.isIdle));
+    const holders = this.owned.getOrInsertComputed(owner, () => new Holders(this.isIdle));
     holders.add(socket);
     this.places.hold(socket);
     return holders;

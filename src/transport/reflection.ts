@@ -13,7 +13,6 @@ import {
   ServerReflectionService,
 } from '../wire/gen/grpc/reflection/v1/reflection.js';
 import type { ServiceHost } from './methods.js';
-import { getOrAdd } from '../core/common/get-or-add.js';
 
 type Answer = NonNullable<Response['messageResponse']>;
 
@@ -76,7 +75,7 @@ function fileOf(registry: FileRegistry, symbol: string): string | undefined {
 const encodings = new WeakMap<FileDescriptorProto, Uint8Array>();
 
 function encoded(file: FileDescriptorProto): Uint8Array {
-  return getOrAdd(encodings, file, () => toBinary(FileDescriptorProtoSchema, file));
+  return encodings.getOrInsertComputed(file, () => toBinary(FileDescriptorProtoSchema, file));
 }
 
 /** Returns the file and everything it imports, because some clients send only one request. */

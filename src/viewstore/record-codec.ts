@@ -29,8 +29,7 @@ export function encodeRecord({ view, ...head }: StoreRecord): Buffer {
   const versions = { format: FORMATS['view store'], build: BUILD.name, protocol };
   const line = Buffer.from(`${JSON.stringify({ ...versions, ...head })}\n`);
   if (view === null) return line;
-  const body = packed.get(view) ?? gzipSync(encodeView(view), { level: 1 });
-  packed.set(view, body);
+  const body = packed.getOrInsertComputed(view, () => gzipSync(encodeView(view), { level: 1 }));
   return Buffer.concat([line, body]);
 }
 

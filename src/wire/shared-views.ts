@@ -2,7 +2,6 @@
 // same one. So each is converted and encoded once for each audience.
 import { Buffer } from 'node:buffer';
 
-import { getOrAdd } from '../core/common/get-or-add.js';
 import { seesAll } from '../core/view/access.js';
 import type { View } from '../core/view/view.js';
 import { viewFor } from '../core/view/visibility.js';
@@ -14,10 +13,12 @@ const converted = new WeakMap<View, Map<string | null, WireView>>();
 
 /** Returns the view as that user sees it; null: with the users, for a server. Do not change it. */
 export function sharedView(view: View, user: string | null): WireView {
-  const known = getOrAdd(converted, view, () => new Map());
+  const known = converted.getOrInsertComputed(view, () => new Map());
   if (known.size >= MOST_AUDIENCES) known.clear();
   const audience = user !== null && seesAll(view.users, user) ? '' : user;
-  return getOrAdd(known, audience, () => viewToWire(user === null ? view : viewFor(view, user)));
+  return known.getOrInsertComputed(audience, () =>
+    viewToWire(user === null ? view : viewFor(view, user)),
+  );
 }
 
 interface WithView<Response> {
@@ -37,7 +38,9 @@ export function withSharedView<
     const rest = method.responseSerialize({ ...response, view: undefined });
     if (view === undefined) return rest;
     // In protobuf, the concatenation of two messages has the fields of both.
-    const field = getOrAdd(encoded, view, () => method.responseSerialize({ ...empty, view }));
+    const field = encoded.getOrInsertComputed(view, () =>
+      method.responseSerialize({ ...empty, view }),
+    );
     return Buffer.concat([rest, field]);
   };
   return { ...method, responseSerialize };

@@ -6,7 +6,6 @@ import { jest } from '@jest/globals';
 import { Links } from '../../src/client/links.js';
 import { Router } from '../../src/client/router.js';
 import { Code } from '../../src/core/common/codes.js';
-import { getOrAdd } from '../../src/core/common/get-or-add.js';
 import { readdressed, refused } from '../../src/core/common/operation.js';
 import { WriteClock } from '../../src/client/write-clock.js';
 import { FIRST_ORDERED, Mode, type Namespace } from '../../src/core/view/namespace.js';
@@ -52,7 +51,7 @@ export class Machines {
       };
       const state = { address, isOpen: true, servedLateMs: -Infinity };
       const link = { ...state, submit, isBacklogged: () => false } as unknown as ExchangeClient;
-      return getOrAdd(links, address, () => link);
+      return links.getOrInsert(address, link);
     });
     // The clock of causal writes runs in the virtual time of the servers.
     const wallMs = (): number => this.cluster.now + this.clockErrorMs;

@@ -14,7 +14,6 @@ import { Progress } from '../progress.js';
 import type { Session } from '../session.js';
 import { NewKeys } from '../files/new-keys.js';
 import { WritePool } from '../files/write-pool.js';
-import { getOrAdd } from '../../core/common/get-or-add.js';
 import { NO_TTL } from '../../core/common/operation.js';
 
 const PROBLEMS_SHOWN = 10;
@@ -240,7 +239,7 @@ class Load {
   }
 
   private space(name: string): Promise<NewKeys> {
-    return getOrAdd(this.spaces, name, () =>
+    return this.spaces.getOrInsertComputed(name, () =>
       keysIn(this.client, name || undefined)
         .then(NewKeys.of)
         .catch((error: unknown) => {

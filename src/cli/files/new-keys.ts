@@ -1,7 +1,6 @@
 import { setImmediate } from 'node:timers';
 
 import type { NewKey } from '../../client/internal.js';
-import { getOrAdd } from '../../core/common/get-or-add.js';
 import type { LogId } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { logFor } from '../../core/view/log-layout.js';
@@ -47,7 +46,7 @@ export class NewKeys {
       return false;
     }
     const log = logFor(keyIn(space.number, write.key), this.view);
-    const batch = getOrAdd(this.batches, log, () => {
+    const batch = this.batches.getOrInsertComputed(log, () => {
       const made: Batch = { ...Promise.withResolvers<boolean>(), writes: [] };
       setImmediate(() => this.send(log, made));
       return made;

@@ -104,7 +104,7 @@ export class LeaseRenewals {
   private wakesMs = Infinity;
 
   add(renewer: Renewer, lease: LeaseTime): void {
-    this.leases.set(renewer, (this.leases.get(renewer) ?? new Set<LeaseTime>()).add(lease));
+    this.leases.getOrInsertComputed(renewer, () => new Set()).add(lease);
     const now = momentNow();
     this.wakeIn(nextMs(lease, now), now);
   }

@@ -1,4 +1,3 @@
-import { getOrAdd } from '../../core/common/get-or-add.js';
 import type { Revision } from '../../core/common/ordered.js';
 import { clock, type Timer } from '../../runtime/clock.js';
 import { briefly } from '../signals.js';
@@ -21,7 +20,7 @@ export class SpareLeases {
   private constructor(private readonly store: OrderedStore) {}
 
   static of(store: OrderedStore): SpareLeases {
-    return getOrAdd(byStore, store, () => new SpareLeases(store));
+    return byStore.getOrInsertComputed(store, () => new SpareLeases(store));
   }
 
   /** Keeps an abandoned lease, whose only key was deleted by `revision`. Nothing may revoke it. */

@@ -126,9 +126,7 @@ export class Stores {
 
   private of(space: Namespace): Store {
     const Kind = space.history === undefined ? HashedStore : OrderedStore;
-    const store = this.byNumber.get(space.number) ?? new Kind(this.connection, space);
-    this.byNumber.set(space.number, store);
-    return store;
+    return this.byNumber.getOrInsertComputed(space.number, () => new Kind(this.connection, space));
   }
 }
 

@@ -191,7 +191,5 @@ export class AntiEntropy {
 }
 
 function queueOf(queues: Map<Ordinal, Queue>, server: Ordinal): Queue {
-  let queue = queues.get(server);
-  if (queue === undefined) queues.set(server, (queue = new Map<BucketId, boolean>()));
-  return queue;
+  return queues.getOrInsertComputed(server, () => new Map());
 }

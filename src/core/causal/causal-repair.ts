@@ -50,8 +50,7 @@ export class CausalRepair {
       this.begin(id, message);
       return otherHolders(this.host, id).length === 0 ? 'lost' : 'repairing';
     }
-    const keys = this.keys.get(id) ?? new Map<Key, boolean>();
-    this.keys.set(id, keys);
+    const keys = this.keys.getOrInsertComputed(id, () => new Map<Key, boolean>());
     if (keys.size >= MOST_KEYS) keys.clear();
     const held = this.held(id, key);
     const wasLost = typeof held === 'object' && isLost(fromStored(held));

@@ -64,7 +64,6 @@ import {
   type Member,
   type View,
 } from '../view/view.js';
-import { getOrAdd } from '../common/get-or-add.js';
 
 /** Interval at which holders exchange version vectors and look for removable tombstones. */
 const TELL_MS = 1000;
@@ -625,7 +624,7 @@ export class CausalServer {
   }
 
   private bucket(id: BucketId): CausalBucket {
-    return getOrAdd(this.buckets, id, () => new CausalBucket(id, this.host.self));
+    return this.buckets.getOrInsertComputed(id, () => new CausalBucket(id, this.host.self));
   }
 
   /** Begins the repair of the records that writes have found damaged, and may have left lost. */

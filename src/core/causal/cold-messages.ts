@@ -44,8 +44,7 @@ export class ColdMessages {
       OBJECT_BYTES + sizeOf(records),
     );
     const waiting = { message, bytes, isReady: cold.length === 0 };
-    const queue = this.queues.get(from) ?? [];
-    this.queues.set(from, queue);
+    const queue = this.queues.getOrInsert(from, []);
     queue.push(waiting);
     this.bytes += bytes;
     if (waiting.isReady) return;

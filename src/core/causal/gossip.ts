@@ -8,7 +8,6 @@ import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Probes } from './probes.js';
 import { joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
 import { dropForgotten, isGivenUp, isUp, type LogRow, remainingMembers } from '../view/view.js';
-import { getOrAdd } from '../common/get-or-add.js';
 
 /** Maximum number of records in one message, and of their bytes. */
 const PUSH_RECORDS = 512;
@@ -568,7 +567,7 @@ export class CausalGossip {
   }
 
   private peer(bucket: BucketId, server: Ordinal): Peer {
-    const peers = getOrAdd(this.peers, bucket, () => new Map());
+    const peers = this.peers.getOrInsertComputed(bucket, () => new Map());
     let peer = peers.get(server);
     if (peer === undefined) {
       const { resendMs } = this.host.settings;

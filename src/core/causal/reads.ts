@@ -112,8 +112,7 @@ export class CausalReads {
       this.callbacks.pass(request, operation, id, row);
       return;
     }
-    const list = this.waiting.get(id) ?? [];
-    this.waiting.set(id, list);
+    const list = this.waiting.getOrInsert(id, []);
     list.push(read);
   }
 

@@ -190,8 +190,7 @@ export class Tombstones {
   }
 
   private remember(id: BucketId, record: CausalRecord, need: Vector): void {
-    const pending = this.pending.get(id) ?? new TombstoneMap(this.all);
-    this.pending.set(id, pending);
+    const pending = this.pending.getOrInsertComputed(id, () => new TombstoneMap(this.all));
     const { key } = record;
     const present = pending.get(key);
     // A late write that was superseded needs no tombstone.

@@ -227,9 +227,7 @@ function groupsOf(keys: readonly Key[], view: View): Key[][] {
   const groups = new Map<LogId, Key[]>();
   for (const key of keys) {
     const log = logFor(key, view);
-    const group = groups.get(log);
-    if (group === undefined) groups.set(log, [key]);
-    else group.push(key);
+    groups.getOrInsert(log, []).push(key);
   }
   return Array.from(groups.values());
 }

@@ -527,9 +527,7 @@ export class Repair {
   }
 
   private workFor(bucket: BucketId): Work {
-    const work = this.works.get(bucket) ?? new Work(bucket);
-    this.works.set(bucket, work);
-    return work;
+    return this.works.getOrInsertComputed(bucket, () => new Work(bucket));
   }
 
   private alarm(kind: Alarm['kind'], bucket: BucketId, detail: string, key?: Key): void {

@@ -123,9 +123,7 @@ export class NewestReader {
   }
 
   private keysOf({ prefix }: Space): NewestKeys<KeyVersion> {
-    const keys = this.known.get(prefix) ?? new NewestKeys<KeyVersion>(this.budget);
-    this.known.set(prefix, keys);
-    return keys;
+    return this.known.getOrInsertComputed(prefix, () => new NewestKeys<KeyVersion>(this.budget));
   }
 }
 

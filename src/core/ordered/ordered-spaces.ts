@@ -1,6 +1,5 @@
 import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
-import { getOrAdd } from '../common/get-or-add.js';
 import type { Key, Sequence } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { type ConditionalWrite, type Operation, Result } from '../common/operation.js';
@@ -348,7 +347,7 @@ export class OrderedSpaces implements SpaceWriter {
       if (!isDeleted(view, namespaceOf(prefix))) continue;
       this.newest.forget(prefix);
       this.feed.forget(prefix);
-      const sinceMs = getOrAdd(this.deletedMs, prefix, () => now);
+      const sinceMs = this.deletedMs.getOrInsert(prefix, now);
       if (now - sinceMs < LIMITS.timeoutMs || rows.pendingIn({ bucket: 0, prefix }) > 0) continue;
       const { history, restores, sweeps, leftovers } = this;
       for (const part of [rows, history, restores, sweeps, leftovers]) part.forget(prefix);

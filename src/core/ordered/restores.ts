@@ -69,12 +69,9 @@ export class Restores {
   ) {}
 
   isUnderWay(space: Space): boolean {
-    let isUnderWay = this.underWay.get(space.prefix);
-    if (isUnderWay === undefined) {
-      isUnderWay = this.spaces.rows.has(space, Row.restore);
-      this.underWay.set(space.prefix, isUnderWay);
-    }
-    return isUnderWay;
+    return this.underWay.getOrInsertComputed(space.prefix, () =>
+      this.spaces.rows.has(space, Row.restore),
+    );
   }
 
   /**

@@ -1,5 +1,4 @@
 import type { BucketId, Ordinal } from '../common/ids.js';
-import { getOrAdd } from '../common/get-or-add.js';
 import { leastCrowded } from '../view/failure-domains.js';
 import type { PlacementTable } from './placement.js';
 import type { StandInCandidate } from './stand-ins.js';
@@ -116,7 +115,7 @@ class Fitting {
         return allowsStandIns ? this.servers.has(one) : set.includes(one);
       });
       const group = `${holders.join()}/${set.join()}`;
-      getOrAdd(groups, group, () => []).push({ bucket, group, kept, added: [] });
+      groups.getOrInsert(group, []).push({ bucket, group, kept, added: [] });
     }
     return Array.from(groups.values())
       .flat()

@@ -93,8 +93,7 @@ export class ReportedSizes {
   }
 
   set(namespace: number, { log, buckets }: LogRow, { records, bytes }: RecordCounts): void {
-    let parts = this.parts.get(namespace);
-    if (parts === undefined) this.parts.set(namespace, (parts = new Map<LogId, Part>()));
+    const parts = this.parts.getOrInsertComputed(namespace, () => new Map());
     if (!parts.has(log)) {
       const taken = new Set(buckets);
       for (const [former, part] of parts) {

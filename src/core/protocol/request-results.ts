@@ -221,8 +221,7 @@ export class RequestResults {
     for (const table of tables) {
       for (const [client, row] of table.clients) {
         const owner = ownerOf(client);
-        const user = users.get(owner) ?? { rows: [], kept: 0, most: 0 };
-        users.set(owner, user);
+        const user = users.getOrInsertComputed(owner, () => ({ rows: [], kept: 0, most: 0 }));
         if (row.results.size > 1) user.rows.push([table, row]);
         user.kept += row.results.size;
         user.most = Math.max(user.most, row.results.size);

@@ -43,8 +43,7 @@ export function replicaLags(server: Diagnosed, now: number): Map<Ordinal, Replic
   const lags = new Map<Ordinal, ReplicaLag>();
   for (const { state, followers } of server.primaries) {
     for (const { ordinal, counted, match } of followers.values()) {
-      const lag = lags.get(ordinal) ?? { entries: 0, ms: 0 };
-      lags.set(ordinal, lag);
+      const lag = lags.getOrInsertComputed(ordinal, () => ({ entries: 0, ms: 0 }));
       // `match` begins at 0 with each ballot, but a secondary has all committed entries.
       const held = counted ? Math.max(match, state.commitPoint) : match;
       lag.entries += state.last - held;

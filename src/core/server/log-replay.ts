@@ -14,7 +14,6 @@ import type { ReplicaMeta } from '../protocol/messages.js';
 import { applyUnread } from '../integrity/copy-release.js';
 import type { DueReads, LogRecord, StateStore, Successor, Unread } from '../protocol/outbox.js';
 import { applyDelta, type View, type ViewDelta } from '../view/view.js';
-import { getOrAdd } from '../common/get-or-add.js';
 
 /** State that a server recovers when it starts. */
 export interface Recovered {
@@ -276,7 +275,7 @@ export class LogReplay {
   }
 
   private causalBucket(id: BucketId): CausalBucket {
-    return getOrAdd(this.causal, id, () => new CausalBucket(id, this.self));
+    return this.causal.getOrInsertComputed(id, () => new CausalBucket(id, this.self));
   }
 
   private replayDelta(delta: ViewDelta): void {

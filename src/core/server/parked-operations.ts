@@ -2,7 +2,6 @@ import type { HostWith, PlaceId } from '../protocol/server-context.js';
 import type { Key } from '../common/ids.js';
 import { isWrite, type Operation } from '../common/operation.js';
 import type { Code } from '../common/codes.js';
-import { getOrAdd } from '../common/get-or-add.js';
 
 /** A waiting operation, and the refusal that it gets at its deadline. */
 interface Parked {
@@ -55,10 +54,10 @@ export class ParkedOperations {
     const sinceMs = this.sinceMs(request);
     this.since.set(request, sinceMs);
     const deadlineMs = sinceMs + operation.timeoutMs;
-    const byKey = getOrAdd(this.byPlace, at, () => new Map<Key | undefined, Groups>());
-    const groups = getOrAdd(byKey, key, () => new Map());
+    const byKey = this.byPlace.getOrInsertComputed(at, () => new Map<Key | undefined, Groups>());
+    const groups = byKey.getOrInsertComputed(key, () => new Map());
     const parked = { request, operation, at, deadlineMs, code, why };
-    getOrAdd(groups, `${code} ${why}`, () => []).push(parked);
+    groups.getOrInsert(`${code} ${why}`, []).push(parked);
   }
 
   remove(request: number, at: PlaceId, keys: readonly Key[]): boolean {

@@ -46,10 +46,6 @@ export function byDomain<Place extends FailureDomains>(
   kind: keyof FailureDomains,
 ): Map<string, Place[]> {
   const domains = new Map<string, Place[]>();
-  for (const place of places) {
-    const known = domains.get(place[kind]);
-    if (known === undefined) domains.set(place[kind], [place]);
-    else known.push(place);
-  }
+  for (const place of places) domains.getOrInsert(place[kind], []).push(place);
   return domains;
 }

@@ -19,7 +19,7 @@ export function machineNames(processes: Iterable<Process>): (machine: string) =>
   for (const { machine, address, launch } of processes) {
     if (!machine.startsWith(BOOT_PREFIX)) continue;
     const host = launch?.host ?? address.replace(/:\d+$/, '');
-    hosts.set(machine, (hosts.get(machine) ?? new Set<string>()).add(host));
+    hosts.getOrInsertComputed(machine, () => new Set()).add(host);
   }
   const names = new Map(
     Array.from(hosts, ([machine, all]) => {

@@ -1,4 +1,3 @@
-import { getOrAdd } from '../common/get-or-add.js';
 import type { Ordinal } from '../common/ids.js';
 import type { LogRow, View } from './view.js';
 
@@ -8,7 +7,7 @@ const NO_ROWS: readonly LogRow[] = [];
 
 /** Returns the rows that have the server as a replica or in their target. */
 export function rowsWith({ logs }: View, server: Ordinal): readonly LogRow[] {
-  return getOrAdd(rows, logs, () => byServer(logs)).get(server) ?? NO_ROWS;
+  return rows.getOrInsertComputed(logs, () => byServer(logs)).get(server) ?? NO_ROWS;
 }
 
 /**
@@ -17,7 +16,7 @@ export function rowsWith({ logs }: View, server: Ordinal): readonly LogRow[] {
  */
 export function neighboursOf(view: View, server: Ordinal): ReadonlySet<Ordinal> {
   const own = rowsWith(view, server);
-  return getOrAdd(neighbours, own, () => {
+  return neighbours.getOrInsertComputed(own, () => {
     const all = own.flatMap(({ replicas, target }) => [...replicas, ...target]);
     return new Set(all.filter((other) => other !== server));
   });
@@ -27,7 +26,7 @@ function byServer(logs: View['logs']): Map<Ordinal, LogRow[]> {
   const all = new Map<Ordinal, LogRow[]>();
   for (const row of logs.values()) {
     for (const server of new Set([...row.replicas, ...row.target])) {
-      getOrAdd(all, server, () => []).push(row);
+      all.getOrInsert(server, []).push(row);
     }
   }
   return all;

@@ -12,7 +12,6 @@ import type { Operation } from '../common/operation.js';
 import { COMPARED_BYTES, countedBytes, type Slices } from '../protocol/slices.js';
 import { RangeIndex } from './range-index.js';
 import { bytesOfRanges, covers, inside, meets, type RangeList } from '../records/range-lists.js';
-import { getOrAdd } from '../common/get-or-add.js';
 
 /**
  * Number of recent transactions of a namespace that stay in memory for watchers. Older ones are
@@ -321,11 +320,14 @@ export class Watchers implements Cache {
   }
 
   private recentIn(prefix: Key): RecentChanges {
-    return getOrAdd(this.recent, prefix, () => new RecentChanges(this.budget));
+    return this.recent.getOrInsertComputed(prefix, () => new RecentChanges(this.budget));
   }
 
   private watchedIn(prefix: Key): Watched {
-    return getOrAdd(this.spaces, prefix, () => ({ byName: new Map(), byKey: new RangeIndex() }));
+    return this.spaces.getOrInsertComputed(prefix, () => ({
+      byName: new Map(),
+      byKey: new RangeIndex(),
+    }));
   }
 
   /**

@@ -65,8 +65,7 @@ export function windowFor(connection: Connection, { kind, ordered }: Operation):
   // A hold of the history would expire if its renewal waited for a slow client, as large reads do.
   const isHeld = ordered?.type === 'read' && isHold(ordered.options);
   const name = isRange ? 'range' : isHeld ? 'hold' : (ordered?.type ?? kind);
-  let own = windows.get(connection);
-  if (own === undefined) windows.set(connection, (own = new Map()));
+  const own = windows.getOrInsertComputed(connection, () => new Map());
   let window = own.get(name);
   if (window === undefined) {
     const isSmall = kind === OperationKind.Set || kind === OperationKind.Delete;

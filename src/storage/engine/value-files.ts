@@ -318,8 +318,7 @@ export class ValueFiles {
   private count(changed: Map<number, FileUse>, link: Link, sign: 1 | -1): void {
     const before = this.files.get(link.file);
     if (before === undefined) return;
-    const use = changed.get(link.file) ?? { ...before };
-    changed.set(link.file, use);
+    const use = changed.getOrInsertComputed(link.file, () => ({ ...before }));
     if (sign > 0) use.bytes += link.length;
     use.liveBytes += sign * link.length;
     use.savedBytes += sign * (link.valueBytes - linkRowBytes(link));

@@ -1,4 +1,3 @@
-import { getOrAdd } from '../../core/common/get-or-add.js';
 import type { Key, LogId, Sequence, Version } from '../../core/common/ids.js';
 import { committedWrites, type Entry, EntryKind } from '../../core/protocol/entry.js';
 import { bucketOf, tagOf } from '../../core/view/key-location.js';
@@ -30,7 +29,7 @@ async function appliedDeletes(storage: Storage): Promise<Deletion[]> {
   const logs = new Map<LogId, Map<Sequence, Entry>>();
   await storage.visitRetained((record) => {
     if (record.type !== 'entries') return;
-    const kept = getOrAdd(logs, record.log, () => new Map<Sequence, Entry>());
+    const kept = logs.getOrInsertComputed(record.log, () => new Map<Sequence, Entry>());
     for (const entry of record.run.entries) {
       // It replaces an entry that was never committed.
       kept.delete(entry.sequence);

@@ -1,6 +1,5 @@
 import { CausalBucket, metaOf } from '../../core/causal/bucket.js';
 import { holdersOf } from '../../core/causal/gossip.js';
-import { getOrAdd } from '../../core/common/get-or-add.js';
 import type { BucketId, Ordinal } from '../../core/common/ids.js';
 import { causalStore } from '../../core/protocol/causal-record.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
@@ -46,7 +45,7 @@ export class StoppedServer {
     const row = view?.rows[id];
     const isHolder = row !== undefined && holdersOf(row).has(this.ordinal);
     if (!isHolder && (causal.buckets.get(id)?.empty ?? true)) return null;
-    return getOrAdd(causal.buckets, id, () => new CausalBucket(id, this.ordinal));
+    return causal.buckets.getOrInsertComputed(id, () => new CausalBucket(id, this.ordinal));
   }
 
   /** Visits the keys that are stored at the call. `visit` may write to the stores of `written`. */

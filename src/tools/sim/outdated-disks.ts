@@ -1,7 +1,6 @@
 import { Buffer } from 'node:buffer';
 
 import { Code } from '../../core/common/codes.js';
-import { getOrAdd } from '../../core/common/get-or-add.js';
 import { heldCopies } from '../../core/server/replica-report.js';
 import type { Key } from '../../core/common/ids.js';
 import { Operation, type Result } from '../../core/common/operation.js';
@@ -105,7 +104,7 @@ export class OutdatedDisks {
   }
 
   private snapshot(host: Host): void {
-    getOrAdd(this.snapshots, host, () => []).push(host.disk.copy());
+    this.snapshots.getOrInsert(host, []).push(host.disk.copy());
   }
 
   private disturb(): void {

@@ -79,9 +79,7 @@ export class Memory {
 
   accountOf(owner: string): Account {
     const part = owner === UNLIMITED ? Infinity : owner === STRANGERS ? STRANGERS_PART : USER_PART;
-    const account = this.accounts.get(owner) ?? new Account(owner, this.bytes * part);
-    this.accounts.set(owner, account);
-    return account;
+    return this.accounts.getOrInsertComputed(owner, () => new Account(owner, this.bytes * part));
   }
 
   /** Closes connections that do not give back their memory. */

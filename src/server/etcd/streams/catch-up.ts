@@ -162,8 +162,7 @@ export class CatchUp {
       workOf.set(stream.user, before + work);
       turnWork += work;
       const name = `${after} ${selection}`;
-      const part = parts.get(name) ?? backlog.partOf(follower, after);
-      parts.set(name, part);
+      const part = parts.getOrInsertComputed(name, () => backlog.partOf(follower, after));
       offered.add(stream);
       if (stream.offerBacklog(follower, part)) continue;
       full.add(stream);

@@ -12,7 +12,6 @@ import { inside, NO_RANGES } from '../../../core/records/range-lists.js';
 import { serializes } from '../../../transport/methods.js';
 import { type ResponseHeader, WatchResponse } from '../../../wire/gen/etcd/rpc.js';
 import { eventBytes, writeEvent } from '../key-values.js';
-import { getOrAdd } from '../../../core/common/get-or-add.js';
 
 /** Upper bound of the encoded numbers of a key, and of a response without its events. */
 export const FIELD_BYTES = 64;
@@ -158,7 +157,7 @@ const encodings = new WeakMap<readonly KeyEvent[], Buffer>();
 export function encodeWatch(response: Response): Buffer {
   const { events, watchId } = response;
   if (events.length === 0) return encodeWhole({ ...response, events: [] });
-  const shared = getOrAdd(encodings, events, () =>
+  const shared = encodings.getOrInsertComputed(events, () =>
     encodeEvents(events, encodeWhole({ ...response, watchId: '0', events: [] })),
   );
   if (watchId === '0') return shared;
