@@ -155,7 +155,7 @@ async function untilServing(
 ): Promise<void> {
   for (;;) {
     const { rows, members } = leader.advance();
-    const isThere = Array.from(members.values()).some((member) => {
+    const isThere = members.values().some((member) => {
       return member.givenUp === 0 && member.incarnation > incarnation;
     });
     if (isThere && rows.length > 0) return;

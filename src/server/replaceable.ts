@@ -23,11 +23,13 @@ export function isReplaceableIn(view: View, { clusterId, ordinal }: Identity): b
   const own = view.members.get(ordinal);
   if (view.clusterId !== clusterId || own?.drained !== false) return false;
   if (stageOf(own) !== 'down' && stageOf(own) !== 'replaced') return false;
-  return Array.from(view.logs.values()).every(
-    ({ replicas }) =>
-      !replicas.includes(ordinal) &&
-      replicas.some((one) => view.members.get(one)?.state === MemberState.Up),
-  );
+  return view.logs
+    .values()
+    .every(
+      ({ replicas }) =>
+        !replicas.includes(ordinal) &&
+        replicas.some((one) => view.members.get(one)?.state === MemberState.Up),
+    );
 }
 
 /** Judges by the view of the active view leader. False if none answers. */

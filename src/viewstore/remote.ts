@@ -128,7 +128,7 @@ export class Routes<Route> {
       };
       const fail = (otherwise: KvsError): void => {
         end();
-        reject([...errors.values()].find(({ retryable }) => !retryable) ?? otherwise);
+        reject(errors.values().find(({ retryable }) => !retryable) ?? otherwise);
       };
       const giveUp = (): void => {
         if (open > 0) this.avoid(all[best]!);

@@ -82,7 +82,7 @@ export function addsBuckets({ saved, name }: RestoreTarget, view: View): boolean
   const { replicas } = saved.space;
   if (replicas === 0 || view.parameters.policy === 'shards') return false;
   if (namespaceNamed(view, name) !== undefined) return false;
-  return !Array.from(view.namespaces.values()).some((one) => one.replicas === replicas);
+  return !view.namespaces.values().some((one) => one.replicas === replicas);
 }
 
 export function bucketsAdded({ saved, name }: RestoreTarget): CommandError {

@@ -143,7 +143,7 @@ async function judgeStop(session: Session, ids: readonly string[]): Promise<Stop
   const links = enough.map((row) => neededLink(row, running, stopped, misses)).filter(Boolean);
   const buckets = view.rows.length - enough.length + links.length;
   const needs = (server: number): boolean =>
-    Array.from(view.logs.values()).some(({ replicas }) => {
+    view.logs.values().some(({ replicas }) => {
       const others = replicas.filter((one) => one !== server);
       return others.length < replicas.length && others.some((one) => stopped.includes(one));
     });

@@ -165,6 +165,6 @@ function sharesOf(operations: string, where: string): [RequestKind, number][] {
     shares.set(kind, (shares.get(kind) ?? 0) + Number(share));
   }
   // Published with two digits, so the sum is only about 1.
-  const sum = Array.from(shares.values()).reduce((all, share) => all + share, 0);
+  const sum = shares.values().reduce((all, share) => all + share, 0);
   return Array.from(shares, ([kind, share]) => [kind, share / sum]);
 }

@@ -89,7 +89,7 @@ export class CausalRepair {
 
   /** True while another holder may have the only intact copy of a record that is damaged here. */
   get needsOthers(): boolean {
-    return Array.from(this.damaged).some(([id, asked]) => {
+    return this.damaged.entries().some(([id, asked]) => {
       const isLeft = (one: Ordinal): boolean => isUp(this.host.view, one) && !asked.has(one);
       return this.buckets.get(id)?.isDamaged === true && otherHolders(this.host, id).some(isLeft);
     });

@@ -197,14 +197,14 @@ export class CausalGossip {
       const isOld = mark.upTo !== upTo || (mark.epoch !== view.epoch && neighbours.has(server));
       if (isOld && isUp(view, server)) return false;
     }
-    return Array.from(this.links).every(([server, { open }]) => {
+    return this.links.entries().every(([server, { open }]) => {
       const has = (id: BucketId): boolean => {
         const { acked, released } = this.peer(id, server);
         // Marks do not count in a bucket that this server has left.
         if (this.isLeaving(id)) return released;
         return Math.max(0, acked) >= (this.buckets.get(id)?.ownLast ?? 0);
       };
-      return !isUp(view, server) || Array.from(open).every(has);
+      return !isUp(view, server) || open.values().every(has);
     });
   }
 

@@ -60,9 +60,11 @@ export class LearnerAdmission {
   private isGossiped(id: BucketId, known: Vector, need: Vector): boolean {
     const { view } = this.host;
     const replicas = view.rows[id]?.replicas ?? [];
-    return Array.from(need).every(
-      ([writer, number]) =>
-        number <= (known.get(writer) ?? 0) || (replicas.includes(writer) && isUp(view, writer)),
-    );
+    return need
+      .entries()
+      .every(
+        ([writer, number]) =>
+          number <= (known.get(writer) ?? 0) || (replicas.includes(writer) && isUp(view, writer)),
+      );
   }
 }

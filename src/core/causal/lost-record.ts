@@ -38,7 +38,7 @@ export function partsOf(record: CausalRecord): CausalRecord[] {
 
 /** True if a holder with this vector has applied all writes that the lost record may stand for. */
 export function hasSeenLoss(view: View, known: Vector, { past }: CausalRecord): boolean {
-  return Array.from(past).every(([entry, number]) => {
+  return past.entries().every(([entry, number]) => {
     const server = serverOf(entry);
     return (
       hasWrites(view, known, entry, number) || (entry !== server && number <= lastOf(known, server))

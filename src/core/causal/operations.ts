@@ -140,7 +140,7 @@ export class CausalOperations {
     const { members, epoch } = host.view;
     const isUnknown = (one: Ordinal): boolean =>
       !members.has(one) && one !== ABSORBED && !isForgotten(host.view, one);
-    if (Array.from(context.seen.keys()).some(isUnknown)) {
+    if (context.seen.keys().some(isUnknown)) {
       const why =
         'the session token refers to a server that is unknown in this cluster; begin a new session';
       if (context.epoch <= epoch) host.requests.refuse(request, bucket, Code.Invalid, why);

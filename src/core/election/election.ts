@@ -415,7 +415,7 @@ export class Election {
     const { record } = this;
     if (record.view?.clusterId !== clusterId || viewAtMs === undefined) return false;
     if (!lacksView(record, epoch, viewAtMs)) return false;
-    const known = Array.from(record.view.members.values()).find((one) => one.id === id);
+    const known = record.view.members.values().find((one) => one.id === id);
     const server = known?.ordinal ?? id;
     this.resign(`server ${server} has a cluster configuration that is not in the view store`);
     const loss = `it has epoch ${record.view.epoch}, and lacks epoch ${epoch} of server ${server}`;

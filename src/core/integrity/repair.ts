@@ -139,7 +139,7 @@ export class Repair {
   get needsOthers(): boolean {
     const isOpen = (work: Work): boolean =>
       this.stateOf(work.bucket) !== undefined && this.hasDonors(work) && this.isFetching(work);
-    return this.repaired !== null || Array.from(this.works.values()).some(isOpen);
+    return this.repaired !== null || this.works.values().some(isOpen);
   }
 
   /** Makes a server that leaves a donor. Returns the buckets that no donor could repair. */

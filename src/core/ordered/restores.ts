@@ -202,7 +202,7 @@ export class Restores {
   /** True if the keys are as the transaction with these versions left them. */
   private hasLeft(space: Space, versions: readonly KeyVersion[]): boolean {
     const last = new Map(versions.map((version) => [version.key, version]));
-    return Array.from(last.values()).every(({ key, value, modified }) => {
+    return last.values().every(({ key, value, modified }) => {
       const { rows } = this.spaces;
       const present = rows.peek(space, key, false);
       if (present === undefined || value === null) return present === undefined && value === null;

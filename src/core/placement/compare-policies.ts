@@ -86,10 +86,9 @@ function movement(
   const after = place(servers, parameters, before);
   const gained = after.map((set, bucket) => set.filter((one) => !before[bucket]?.includes(one)));
   const was = loadsOf(before);
-  const least = Array.from(loadsOf(after)).reduce(
-    (sum, [server, load]) => sum + Math.max(0, load - (was.get(server) ?? 0)),
-    0,
-  );
+  const least = loadsOf(after)
+    .entries()
+    .reduce((sum, [server, load]) => sum + Math.max(0, load - (was.get(server) ?? 0)), 0);
   const all = after.reduce((sum, set) => sum + set.length, 0);
   return { moved: gained.flat().length, least, all };
 }

@@ -65,10 +65,13 @@ export function isRoughlyEven(
   const replicas = Math.min(replicaCount, servers.length);
   const loads = loadsIn(table);
   if (loads.size !== servers.length || table.some((set) => set.length !== replicas)) return false;
-  return Array.from(new Spread(servers, replicas).shares()).every(([server, share]) => {
-    const [load = 0, quota] = [loads.get(server), share * table.length];
-    return load > 0 && load >= quota / UNEVEN - 1 && load <= quota * UNEVEN + 1;
-  });
+  return new Spread(servers, replicas)
+    .shares()
+    .entries()
+    .every(([server, share]) => {
+      const [load = 0, quota] = [loads.get(server), share * table.length];
+      return load > 0 && load >= quota / UNEVEN - 1 && load <= quota * UNEVEN + 1;
+    });
 }
 
 /** Adds the least loaded partners to the sets that are short, preferring servers that are up. */

@@ -165,7 +165,7 @@ export class Backfill {
   }
 
   onPage(from: Ordinal, page: CopyPage): void {
-    const pass = Array.from(this.passes).find(({ pending }) => pending?.id === page.id);
+    const pass = this.passes.values().find(({ pending }) => pending?.id === page.id);
     if (pass?.pending?.donor !== from || !this.continues(pass)) return;
     if (this.lacksSpace(pass)) return this.release(pass);
     const { pending, first } = pass;

@@ -187,7 +187,7 @@ export class LogCheck {
     if (state.empty || host.now - this.startedMs < ABSENT_MS) return false;
     // This log lacks entries of the seal, so the disk has changed since the server reported it.
     if (this.row.seal?.resumed === true) return false;
-    return Array.from(tails.values()).some(({ lastBallot }) => lastBallot === state.newestBallot);
+    return tails.values().some(({ lastBallot }) => lastBallot === state.newestBallot);
   }
 
   /** True while the most complete log is unknown, because an answer is missing. */

@@ -80,7 +80,7 @@ export class PrimaryLease {
     // A server that was heard lately may still hold a lease.
     const isRecent = ([server, atMs]: [Ordinal, number]): boolean =>
       now - atMs < view.parameters.graceMs && isForgotten(view, server);
-    if (Array.from(this.received).some(isRecent)) return;
+    if (this.received.entries().some(isRecent)) return;
     const { answered, ahead, received, contacts, probes, shown } = this;
     dropForgotten(view, answered, ahead, received, contacts, probes, shown);
   }

@@ -222,7 +222,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (!this.isShrinkingWithin(SETTLE_MS)) return false;
     const { last, commitPoint } = this.state;
     if (last > commitPoint || this.serving.inDoubt) return true;
-    return Array.from(this.followers.values()).some((one) => !one.learner && one.applied < last);
+    return this.followers.values().some((one) => !one.learner && one.applied < last);
   }
 
   private isShrinkingWithin(ms: number): boolean {

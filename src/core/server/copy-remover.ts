@@ -47,7 +47,7 @@ export class CopyRemover {
     const member = view.members.get(self);
     const isReplaced = member?.state === MemberState.Replaced;
     if (!skipped && !isReplaced && this.planDueMs === null) return;
-    const hasPlace = Array.from(view.logs.values()).some(({ target }) => target.includes(self));
+    const hasPlace = view.logs.values().some(({ target }) => target.includes(self));
     if (hasPlace || view.change.cancelled || member?.drained !== false) this.planDueMs &&= now;
     else if (isReplaced) this.planDueMs = Infinity;
     else this.planDueMs = Math.min(this.planDueMs ?? Infinity, now + PLAN_WAIT_MS);
@@ -62,8 +62,7 @@ export class CopyRemover {
 
   /** True while the log's buckets have records that are to be deleted. */
   blocks(row: LogRow): boolean {
-    if (this.givingUp.size === 0) return false;
-    const all = Array.from(this.givingUp.values());
+    const all = this.givingUp.values();
     return all.some((buckets) => buckets.some((bucket) => hasBucket(row.buckets, bucket)));
   }
 

@@ -99,7 +99,7 @@ export class HeartbeatSender {
     // The view leader waits for what this server has to send.
     if (view.change.phase === ChangePhase.Prime) this.hurry();
     // It leaves a replica set to one server only after that server has reported this view.
-    const hasDownReplica = Array.from(view.logs.values()).some(({ replicas }) => {
+    const hasDownReplica = view.logs.values().some(({ replicas }) => {
       return replicas.includes(self) && !replicas.every((server) => isUp(view, server));
     });
     // Commands for namespaces and users wait for the report, too.

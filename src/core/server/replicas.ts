@@ -373,7 +373,7 @@ export class Replicas {
     const { host } = this;
     const row = rowOf(host.view, log);
     if (row !== undefined) this.onEnded(firstEnding(row));
-    else if (Array.from(this.running.logs.values()).some((one) => follows(one, log))) {
+    else if (this.running.logs.values().some((one) => follows(one, log))) {
       host.peers.send(from, {
         type: 'prepareRefused',
         log,

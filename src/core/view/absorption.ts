@@ -49,7 +49,7 @@ export function mayAbsorb(view: View, known: Vector, other: Vector, epoch: Epoch
   const own = absorbedIn(known);
   // The other holder may have dropped entries that are needed here.
   if (own < absorbedIn(other) && own < (view.parameters.absorbedEpoch ?? 0)) return false;
-  return Array.from(other).every(([entry, number]) => {
+  return other.entries().every(([entry, number]) => {
     return !isRemovedBy(view, entry, epoch) || hasWrites(view, known, entry, number);
   });
 }

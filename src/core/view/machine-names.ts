@@ -30,7 +30,7 @@ export function machineNames(processes: Iterable<Process>): (machine: string) =>
   return (machine) => {
     const name = names.get(machine) ?? machine;
     // Clones of a virtual machine may share a host name.
-    const isShared = Array.from(names).some(([other, one]) => other !== machine && one === name);
+    const isShared = names.entries().some(([other, one]) => other !== machine && one === name);
     return isShared && name !== machine ? `${name}/${machine}` : name;
   };
 }

@@ -201,5 +201,5 @@ export function plainKey(key: Key): Key {
 
 /** True when the cluster has a causal namespace. */
 export function hasCausal({ namespaces }: Pick<WithNamespaces, 'namespaces'>): boolean {
-  return Array.from(namespaces.values()).some((one) => one.mode === Mode.Causal && !one.deleted);
+  return namespaces.values().some((one) => one.mode === Mode.Causal && !one.deleted);
 }

@@ -166,10 +166,7 @@ export class EtcdServer {
     const hint = `run \`kvs-client namespace create ${name} --kind ordered\`, or restore a backup`;
     if (space === undefined) {
       // An empty store must not take the place of one that an operator is about to restore.
-      if (
-        name !== ETCD_NAMESPACE ||
-        [...view.namespaces.values()].some((one) => one.name === name)
-      ) {
+      if (name !== ETCD_NAMESPACE || view.namespaces.values().some((one) => one.name === name)) {
         throw ownError('FAILED_PRECONDITION', `namespace ${name} was deleted`, hint);
       }
       this.create(sender);

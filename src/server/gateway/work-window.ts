@@ -150,7 +150,7 @@ export class WorkWindow {
     if (load.bytes < USER_BYTES) return true;
     // A flood of new connections gets one operation each, and the rest goes when they close.
     if (this.isKnown) return this.usedBytes < LEAST_BYTES;
-    return Array.from(this.siblings.values()).every((one) => one.isKnown || one.usedBytes === 0);
+    return this.siblings.values().every((one) => one.isKnown || one.usedBytes === 0);
   }
 
   private count(bytes: number): void {

@@ -164,7 +164,7 @@ export class SlowOperations {
     const steps = new Map(request.steps ?? [[this.lastStepOf(request, source), restMs]]);
     addTo(steps, FLUSH, flushedMs);
     addTo(steps, EVENT_LOOP, stalledMs - flushedMs);
-    return Array.from(steps).reduce((most, one) => (one[1] > most[1] ? one : most))[0];
+    return steps.entries().reduce((most, one) => (one[1] > most[1] ? one : most))[0];
   }
 
   private described(request: ServedRequest, now: number, source: Ordinal): Listed {

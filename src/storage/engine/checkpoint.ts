@@ -43,7 +43,7 @@ export class Checkpoint {
 
   /** Size of the states and the view in the engine. */
   get bytes(): number {
-    return Array.from(this.sizes.values()).reduce((sum, size) => sum + size, 0);
+    return this.sizes.values().reduce((sum, size) => sum + size, 0);
   }
 
   /** Puts a new checkpoint into a batch, and returns it with its size. */

@@ -133,7 +133,7 @@ export async function removeReplacedTables(database: Database): Promise<void> {
   const { location } = database;
   const names = await readdir(location);
   const used = new Set(tablesOf(database).map(([number]) => number));
-  const newest = Array.from(used).reduce((most, number) => Math.max(most, number), 0);
+  const newest = used.values().reduce((most, number) => Math.max(most, number), 0);
   const numbers = names
     .filter((name) => name.endsWith('.ldb'))
     .map((name) => Number.parseInt(name, 10));

@@ -196,6 +196,6 @@ export class Snapshots {
   }
 
   private get bytes(): number {
-    return Array.from(this.kept.values()).reduce((sum, { bytes }) => sum + bytes, 0);
+    return this.kept.values().reduce((sum, { bytes }) => sum + bytes, 0);
   }
 }

@@ -419,7 +419,7 @@ export class ValueFiles {
       await this.evacuate(number);
       return true;
     }
-    return Array.from(this.unlinked).some(([one, { lastReader }]) => !this.isHeld(one, lastReader));
+    return this.unlinked.entries().some(([one, { lastReader }]) => !this.isHeld(one, lastReader));
   }
 
   private async hasSpaceFor(number: number): Promise<boolean> {

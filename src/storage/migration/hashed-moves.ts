@@ -134,7 +134,7 @@ export class HashedMoves {
   /** True if the server may have an outdated copy of the bucket. */
   private isBehind({ state: { logs, view }, ordinal }: StoppedServer, bucket: BucketId): boolean {
     const { state: source } = this.sourceOf(bucket);
-    const own = Array.from(logs.values()).find(({ buckets }) => hasBucket(buckets, bucket));
+    const own = logs.values().find(({ buckets }) => hasBucket(buckets, bucket));
     // A learner keeps its former records before its copy begins.
     if (own === undefined) return view?.rows[bucket]?.target.includes(ordinal) === true;
     return own.id !== source.id || own.isPartial || compare(own, source) !== 0;

@@ -62,7 +62,7 @@ export class Candidates {
   }
 
   get isLookingUp(): boolean {
-    return Array.from(this.given.values()).some((given) => given.lookup !== null);
+    return this.given.values().some((given) => given.lookup !== null);
   }
 
   /** Returns the given address of which `address` is a record, otherwise `address`. */

@@ -35,9 +35,7 @@ export class LeaseTables {
   ) {}
 
   get any(): boolean {
-    return Array.from(this.byPrefix.values()).some(
-      ({ timers, expiry }) => timers.any || expiry.deadlines.any,
-    );
+    return this.byPrefix.values().some(({ timers, expiry }) => timers.any || expiry.deadlines.any);
   }
 
   get all(): Iterable<LeaseTable> {

@@ -219,7 +219,7 @@ async function* leadersOf(ask: Ask, range: KeyRange): AsyncGenerator<[KeyVersion
     if (leader === undefined) {
       for await (const change of changesOf(ask, range, revision)) {
         const latest = new Map(change.versions.map((version) => [version.key, version]));
-        leader = Array.from(latest.values()).find((version) => !isDeletion(version));
+        leader = latest.values().find((version) => !isDeletion(version));
         ({ revision } = change);
         break;
       }
