@@ -69,7 +69,8 @@ async function writeScript(name: string, programs: Record<string, string>): Prom
     platform: 'node',
     target: 'node26',
     format: 'cjs',
-    supported: { 'dynamic-import': false },
+    // The tools that copy the files of a production build must parse the script, also older ones.
+    supported: { 'dynamic-import': false, using: false },
     ...OWN_URL,
     plugins: [packages],
     logLevel: 'warning',

@@ -43,14 +43,10 @@ export async function listenFor(advertise: string, defaultPort: number): Promise
  * datagram socket has it. Nothing is sent, so no process need run there.
  */
 export async function sourceTowards(address: string, port: number): Promise<string> {
-  const socket = createSocket(isIPv6(address) ? 'udp6' : 'udp4');
-  try {
-    socket.connect(port, address);
-    await once(socket, 'connect');
-    return socket.address().address;
-  } finally {
-    socket.close();
-  }
+  await using socket = createSocket(isIPv6(address) ? 'udp6' : 'udp4');
+  socket.connect(port, address);
+  await once(socket, 'connect');
+  return socket.address().address;
 }
 
 /** Returns the error of a port that cannot be opened. `flag`: the option that names it. */

@@ -123,26 +123,22 @@ export async function withCopy(
 ): Promise<void> {
   const directory = await mkdtemp(join(tmpdir(), 'kvs-restore-'));
   // Without a name, the file disappears when this process exits in any way.
-  const file = await open(join(directory, 'backup'), 'wx+', 0o600).finally(() =>
+  await using file = await open(join(directory, 'backup'), 'wx+', 0o600).finally(() =>
     rm(directory, { recursive: true }),
   );
-  try {
-    await writeFile(file, source.read());
-    async function* read(): AsyncGenerator<Uint8Array> {
-      for (let position = 0; ;) {
-        const { buffer, bytesRead } = await file.read({
-          buffer: Buffer.allocUnsafe(CHUNK_BYTES),
-          position,
-        });
-        if (bytesRead === 0) return;
-        position += bytesRead;
-        yield buffer.subarray(0, bytesRead);
-      }
+  await writeFile(file, source.read());
+  async function* read(): AsyncGenerator<Uint8Array> {
+    for (let position = 0; ;) {
+      const { buffer, bytesRead } = await file.read({
+        buffer: Buffer.allocUnsafe(CHUNK_BYTES),
+        position,
+      });
+      if (bytesRead === 0) return;
+      position += bytesRead;
+      yield buffer.subarray(0, bytesRead);
     }
-    await use({ name: source.name, isRepeatable: true, read });
-  } finally {
-    await file.close();
   }
+  await use({ name: source.name, isRepeatable: true, read });
 }
 
 /** Writes into `partial`, so that a file with the name of the backup is always complete. */

@@ -57,12 +57,8 @@ export function filesOn(platform: NodeJS.Platform, flush = DATA_SYNC): LogFiles 
     rename,
     remove: unlink,
     syncDirectory: async (directory) => {
-      const handle = await open(directory, 'r');
-      try {
-        await handle.sync();
-      } finally {
-        await handle.close();
-      }
+      await using handle = await open(directory, 'r');
+      await handle.sync();
     },
   };
 }
