@@ -11,13 +11,12 @@ const read = (path: string): string =>
 export const IN_LIBRARIES = ['@bufbuild/protobuf'];
 const PROTOBUFJS = 'aspromise base64 codegen eventemitter fetch float path pool utf8';
 /**
- * In dist/programs. Every start needs the first three. protobufjs, which the packages of gRPC need,
+ * In dist/programs. Every start needs the first two. protobufjs, which the packages of gRPC need,
  * has an install script, so pnpm would refuse it as a dependency.
  */
 export const IN_PROGRAMS = [
   ...IN_LIBRARIES,
   'commander',
-  'picocolors',
   '@grpc/grpc-js',
   '@grpc/proto-loader',
   '@js-sdsl/ordered-map',

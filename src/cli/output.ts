@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer';
+import process from 'node:process';
 import type { Writable } from 'node:stream';
-
-import pico from 'picocolors';
+import { styleText } from 'node:util';
 
 import { escapeLine, escapeText } from '../runtime/escapes.js';
 import { count, plural } from '../runtime/units.js';
@@ -107,8 +107,19 @@ export class Output {
   }
 
   /** Colours if stdout is a terminal and `NO_COLOR` is not set. */
-  get colors(): ReturnType<typeof pico.createColors> {
-    return pico.createColors(this.stdout.isTTY === true && pico.isColorSupported);
+  colored(color: 'green' | 'yellow' | 'red', text: string): string {
+    const { NO_COLOR, FORCE_COLOR, CI, TERM } = process.env;
+    const hasColors = this.stdout.isTTY && !NO_COLOR && (TERM !== 'dumb' || FORCE_COLOR || CI);
+    return hasColors ? styleText(color, text, { validateStream: false }) : text;
+  }
+
+  get colors(): Record<'green' | 'yellow' | 'red', (text: string) => string> {
+    const { colored } = this;
+    return {
+      green: colored.bind(this, 'green'),
+      yellow: colored.bind(this, 'yellow'),
+      red: colored.bind(this, 'red'),
+    };
   }
 }
 
