@@ -19,8 +19,6 @@ const CELL_BYTES = 8;
  */
 const CELL_BITS = 23;
 const SEGMENT_CELLS = 2 ** CELL_BITS;
-/** Upper limit of the memory for rows, in bytes. */
-export const MOST_ROW_BYTES = 2 ** 31 * CELL_BYTES;
 
 /**
  * A row consists of a header of 32-bit words, the version, the key and the value. These constants
