@@ -3,20 +3,13 @@ import { Buffer } from 'node:buffer';
 /** Length of the client id that goes with the numbers of its requests. */
 export const CLIENT_ID_BYTES = 16;
 
-/** For shorter strings a loop is faster than the call into the runtime. */
-export const SHORT = 32;
-
 /** Returns a key or client id as a binary string, as core stores it: one character per byte. */
 export function toBinary(bytes: Uint8Array): string {
   return asBuffer(bytes).toString('latin1');
 }
 
 export function fromBinary(text: string): Buffer {
-  const { length } = text;
-  if (length > SHORT) return Buffer.from(text, 'latin1');
-  const bytes = Buffer.allocUnsafe(length);
-  for (let at = 0; at < length; at += 1) bytes[at] = text.charCodeAt(at);
-  return bytes;
+  return Buffer.from(text, 'latin1');
 }
 
 /** Returns a value for the generated code, which needs a Buffer, without a copy. */

@@ -1,8 +1,9 @@
 import { Buffer } from 'node:buffer';
 
 import { type Int64, writeInt64 } from '../core/common/int64.js';
-import { SHORT } from './binary.js';
 
+/** For shorter strings a loop is faster than the call into the runtime. */
+const SHORT = 32;
 const NO_MEMORY: Buffer = Buffer.alloc(0);
 /** Returned memory, shared by all writers of the process. */
 const spares: Buffer[] = [];

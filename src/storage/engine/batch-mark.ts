@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer';
 import { existsSync } from 'node:fs';
 import { dirname } from 'node:path';
+import { crc32 } from 'node:zlib';
 
 import { type LogFile, readFully, realFiles, writeFully } from '../log/files.js';
 import { readNumber } from '../codec/bytes.js';
-import { checksum } from '../codec/checksum.js';
 
 /** A number and its CRC-32. */
 const MARK_BYTES = 12;
@@ -71,6 +71,6 @@ export class BatchMark {
 function encode(number: number): Buffer {
   const bytes = Buffer.alloc(MARK_BYTES);
   bytes.writeDoubleBE(number);
-  bytes.writeUInt32BE(checksum(bytes.subarray(0, 8)), 8);
+  bytes.writeUInt32BE(crc32(bytes.subarray(0, 8)), 8);
   return bytes;
 }

@@ -1,9 +1,10 @@
 import type { Buffer } from 'node:buffer';
+import { crc32 } from 'node:zlib';
 
 import type { Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { fingerprintIn, isDamageMark } from '../../core/protocol/outbox.js';
-import { checksum, mix } from '../codec/checksum.js';
+import { mix } from '../codec/checksum.js';
 import { decodeRecord, encodeRecord, isIntact, linkIn, writtenChecksum } from './rows.js';
 import { LARGE_BYTES } from './value-entries.js';
 
@@ -27,5 +28,5 @@ export function fingerprintOfRow(rowKey: Buffer, row: Buffer | undefined): numbe
 
 /** The size counts, because a block of history with a gap has the version of the complete one. */
 function ofLarge(rowKey: Buffer, version: Version, bytes: number): number {
-  return mix(checksum(rowKey.subarray(0, -3)), version, version / 2 ** 32, bytes);
+  return mix(crc32(rowKey.subarray(0, -3)), version, version / 2 ** 32, bytes);
 }

@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer';
+import { crc32 } from 'node:zlib';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
@@ -7,7 +8,6 @@ import { isCausalStore } from '../../core/protocol/causal-record.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import { DamagedBucket, type RecordCounts } from '../../core/protocol/outbox.js';
 import { BufferView, readNumber } from '../codec/bytes.js';
-import { checksum } from '../codec/checksum.js';
 import type { BucketCounts } from './bucket-counts.js';
 import { damaged, damageOf } from '../storage-error.js';
 
@@ -354,7 +354,7 @@ function verify(rowKey: Buffer, row: Buffer): void {
 }
 
 function rowChecksum(rowKey: Buffer, row: Buffer): number {
-  return checksum(row, checksum(rowKey), 4);
+  return crc32(row.subarray(4), crc32(rowKey));
 }
 
 function describe(rowKey: Buffer): string {

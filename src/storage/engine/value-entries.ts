@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer';
+import { crc32 } from 'node:zlib';
 
 import type { Version } from '../../core/common/ids.js';
 import { BLOCK_BYTES, isBlock } from '../../core/records/history-block.js';
 import { headOfValue } from '../../core/records/value-head.js';
 import { ByteWriter } from '../codec/bytes.js';
-import { checksum } from '../codec/checksum.js';
 import { compress, decompress } from '../codec/compression.js';
 import { bucketOf, keyOf, type Link } from './rows.js';
 
@@ -54,7 +54,7 @@ export class NewEntries {
     buffer.writeUInt16BE(rowKey.length, offset + 8);
     buffer.set(rowKey, offset + HEADER_BYTES);
     buffer.set(stored, offset + HEADER_BYTES + rowKey.length);
-    const sum = checksum(buffer.subarray(offset + 4, out.at));
+    const sum = crc32(buffer.subarray(offset + 4, out.at));
     buffer.writeUInt32BE(sum, offset);
     const head = Buffer.from(headOfValue(bucketOf(rowKey), value));
     const valueBytes = value.length;
@@ -106,7 +106,7 @@ export function entriesIn(file: Buffer): ValueEntry[] {
 export function isIntactEntry(entry: Buffer, link?: Link): boolean {
   if (entry.length <= HEADER_BYTES) return false;
   const sum = entry.readUInt32BE();
-  return sum === (link?.checksum ?? sum) && sum === checksum(entry.subarray(4));
+  return sum === (link?.checksum ?? sum) && sum === crc32(entry.subarray(4));
 }
 
 /** Returns the value of an intact entry. */

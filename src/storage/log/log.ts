@@ -1,10 +1,10 @@
 import type { Buffer } from 'node:buffer';
 import { accessSync } from 'node:fs';
+import { crc32 } from 'node:zlib';
 
 import { type Entry, entryBytes } from '../../core/protocol/entry.js';
 import type { LogId, Sequence } from '../../core/common/ids.js';
 import { ByteWriter } from '../codec/bytes.js';
-import { checksum } from '../codec/checksum.js';
 import { realFiles, writeFully } from './files.js';
 import type { LogFiles } from './files.js';
 import { EntryIndex, type RecordPosition } from './entry-index.js';
@@ -179,7 +179,7 @@ export class Log {
     out.patchU32(at + 4, back);
     out.patchU32(at + 8, mark);
     const payload = out.buffer.subarray(at + FRAME_HEADER_BYTES, out.at);
-    out.patchU32(at + 12, checksum(payload, mark));
+    out.patchU32(at + 12, crc32(payload, mark));
     if (record.type === 'entries') {
       const { first, last } = record.run;
       this.index.noteEntries(record.log, first, last, this.end);

@@ -1,8 +1,9 @@
 import { Buffer } from 'node:buffer';
+import { crc32 } from 'node:zlib';
 
 import { checkFormat, FORMATS } from '../../core/common/formats.js';
 import { readNumber } from '../codec/bytes.js';
-import { checksum, mix } from '../codec/checksum.js';
+import { mix } from '../codec/checksum.js';
 import { damaged, type StorageError } from '../storage-error.js';
 
 /**
@@ -39,7 +40,7 @@ export function encodeHeader(header: SegmentHeader): Buffer {
   bytes.writeDoubleBE(header.number, 8);
   bytes.writeDoubleBE(header.base, 16);
   bytes.writeUInt32BE(header.salt, 24);
-  bytes.writeUInt32BE(checksum(bytes.subarray(0, 28)), 28);
+  bytes.writeUInt32BE(crc32(bytes.subarray(0, 28)), 28);
   return bytes;
 }
 
@@ -48,7 +49,7 @@ export function decodeHeader(bytes: Buffer, path: string): SegmentHeader {
   const whole =
     bytes.length >= SEGMENT_HEADER_BYTES &&
     bytes.toString('latin1', 0, 6) === MAGIC &&
-    bytes.readUInt32BE(28) === checksum(bytes.subarray(0, 28));
+    bytes.readUInt32BE(28) === crc32(bytes.subarray(0, 28));
   if (!whole) throw damagedLog(path, 0, 'the segment header is not valid');
   checkFormat('log', path, bytes.readUInt16BE(6));
   return {
@@ -74,7 +75,7 @@ export function frameLength(bytes: Buffer, offset: number, position: number, sal
   if (start + length > bytes.length) return 0;
   const mark = bytes.readUInt32BE(offset + 8);
   const payload = bytes.subarray(start, start + length);
-  return bytes.readUInt32BE(offset + 12) === checksum(payload, mark) ? length : 0;
+  return bytes.readUInt32BE(offset + 12) === crc32(payload, mark) ? length : 0;
 }
 
 /**
