@@ -4,7 +4,7 @@ import { crc32 } from 'node:zlib';
 import type { Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { fingerprintIn, isDamageMark } from '../../core/protocol/outbox.js';
-import { mix } from '../codec/checksum.js';
+import { mix } from '../codec/mix.js';
 import { decodeRecord, encodeRecord, isIntact, linkIn, writtenChecksum } from './rows.js';
 import { LARGE_BYTES } from './value-entries.js';
 

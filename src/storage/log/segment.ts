@@ -3,7 +3,7 @@ import { crc32 } from 'node:zlib';
 
 import { checkFormat, FORMATS } from '../../core/common/formats.js';
 import { readNumber } from '../codec/bytes.js';
-import { mix } from '../codec/checksum.js';
+import { mix } from '../codec/mix.js';
 import { damaged, type StorageError } from '../storage-error.js';
 
 /**
