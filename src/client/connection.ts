@@ -166,7 +166,8 @@ export class Connection {
   explained(error: KvsError): KvsError {
     if (this.failure === null) return error;
     const { code, message, hint, exitCode } = this.failure;
-    return new KvsError(code, message, hint, exitCode, false, error.outcome, this.failure);
+    const traits = { exitCode, retryable: false, outcome: error.outcome, cause: this.failure };
+    return new KvsError(code, message, hint, traits);
   }
 
   private async shutDown(): Promise<void> {

@@ -193,7 +193,7 @@ export class Handle implements Record<Method, unknown> {
         if (deleted === 0 || !(error instanceof KvsError)) throw error;
         const { code, message, hint, exitCode, retryable, cause } = error;
         const why = `${message}; ${deleted} keys were deleted before this error`;
-        throw new KvsError(code, why, hint, exitCode, retryable, 'unknown', cause);
+        throw new KvsError(code, why, hint, { exitCode, retryable, outcome: 'unknown', cause });
       }
       return { deleted };
     });

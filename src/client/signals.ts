@@ -37,7 +37,7 @@ export function abortedError({ reason }: AbortSignal, mayHaveEffect = false): Kv
   const why = (reason as Partial<Error> | null)?.message ?? String(reason);
   const hint = mayHaveEffect ? 'read again to learn whether the write took effect' : 'call again';
   const outcome = mayHaveEffect ? 'unknown' : 'not-done';
-  return new KvsError('ABORTED', `the call was aborted: ${why}`, hint, 1, false, outcome, reason);
+  return new KvsError('ABORTED', `the call was aborted: ${why}`, hint, { outcome, cause: reason });
 }
 
 export function assertNotAborted(signal: AbortSignal | undefined): void {

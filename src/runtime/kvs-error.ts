@@ -5,10 +5,24 @@ import type { ErrorCode, FailureOutcome } from './error-code.js';
 /** Marks the errors of all copies of this module, such as its ES module and its CommonJS form. */
 const BRAND = Symbol.for('kvs.KvsError');
 
+type Traits = Pick<KvsError, 'exitCode' | 'retryable' | 'outcome'>;
+
+/** The traits of a code that is not in `TRAITS`. */
+const FAILED: Traits = { exitCode: 1, retryable: false, outcome: 'not-done' };
+const TRAITS = new Map<ErrorCode | 'OK', Traits>([
+  ['LOCK_TIMEOUT', { exitCode: 5, retryable: true, outcome: 'not-done' }],
+]);
+for (const { name, exitCode, retryable, noEffect } of Object.values(CODES)) {
+  TRAITS.set(name, { exitCode, retryable, outcome: noEffect ? 'not-done' : 'unknown' });
+}
+
 /** Every error that the library, the daemons and the command line show (U1). */
 export class KvsError extends Error {
   /** `AbortError` for the code `ABORTED`, because other libraries recognise an abort by that. */
   override readonly name: 'KvsError' | 'AbortError';
+  readonly exitCode: number;
+  readonly retryable: boolean;
+  readonly outcome: FailureOutcome;
   /** With `COMPACTED` in an ordered namespace: the oldest revision to read at or watch after. */
   declare readonly oldestRevision?: number;
 
@@ -18,12 +32,14 @@ export class KvsError extends Error {
     message: string,
     /** What to do next. */
     readonly hint: string,
-    readonly exitCode: number,
-    readonly retryable: boolean,
-    readonly outcome: FailureOutcome,
-    cause?: unknown,
+    /** What differs from the table of codes. Another error passes on all its traits. */
+    traits: Partial<Traits> & { readonly cause?: unknown } = {},
   ) {
-    super(message, cause === undefined ? undefined : { cause });
+    super(message, traits.cause === undefined ? undefined : { cause: traits.cause });
+    const usual = TRAITS.get(code) ?? FAILED;
+    this.exitCode = traits.exitCode ?? usual.exitCode;
+    this.retryable = traits.retryable ?? usual.retryable;
+    this.outcome = traits.outcome ?? usual.outcome;
     this.name = code === 'ABORTED' ? 'AbortError' : 'KvsError';
   }
 
@@ -42,16 +58,8 @@ export class KvsError extends Error {
 
   /** `hint` replaces the default one if the cause is known more precisely. */
   static ofCode(code: Code, detail: string, hint = CODES[code].hint): KvsError {
-    const { name, exitCode, retryable, noEffect } = CODES[code];
-    const outcome = noEffect ? 'not-done' : 'unknown';
-    return new KvsError(
-      name === 'OK' ? 'INTERNAL' : name,
-      detail,
-      hint,
-      exitCode,
-      retryable,
-      outcome,
-    );
+    const { name } = CODES[code];
+    return new KvsError(name === 'OK' ? 'INTERNAL' : name, detail, hint, TRAITS.get(name));
   }
 
   /** Creates the error of an operation that was refused. */
@@ -63,6 +71,6 @@ export class KvsError extends Error {
 
   /** Creates the error of a process that cannot start or continue. */
   static ofProcess(code: ErrorCode, message: string, hint: string, cause?: unknown): KvsError {
-    return new KvsError(code, message, hint, 1, false, 'not-done', cause);
+    return new KvsError(code, message, hint, { ...FAILED, cause });
   }
 }

@@ -28,16 +28,9 @@ export function storeError(
   hint: string,
 ): KvsError & RemoteProblem {
   const message = `view store ${store}: ${what}`;
-  const isRetryable = problem === 'UNAVAILABLE';
   const exitCode = problem === 'INSECURE' ? 2 : 1;
-  const error = new KvsError(
-    `VIEW_STORE_${problem}`,
-    message,
-    hint,
-    exitCode,
-    isRetryable,
-    'unknown',
-  );
+  const traits = { exitCode, retryable: problem === 'UNAVAILABLE', outcome: 'unknown' } as const;
+  const error = new KvsError(`VIEW_STORE_${problem}`, message, hint, traits);
   return Object.assign(error, { problem, what });
 }
 

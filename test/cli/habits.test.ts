@@ -60,7 +60,9 @@ test('add reports the time left', async () => {
 });
 
 test('a clear that fails after some steps exits with 6', async () => {
-  const error = new KvsError('UNAVAILABLE', '512 keys were deleted before', '', 5, true, 'unknown');
+  const error = new KvsError('UNAVAILABLE', '512 keys were deleted before', '', {
+    outcome: 'unknown',
+  });
   const client = { clear: () => Promise.reject(error) };
   expect(await kvsClient(['clear', 'a'], { client })).toMatchObject({ code: 6 });
 });

@@ -18,11 +18,9 @@ export function failureOfCall(error: CallError, address: string, mayHaveEffect: 
   const isOfProcess = error.refusal !== '';
   const row = Object.values(CODES).find((one) => one.name === name);
   if (isOfProcess && row !== undefined) {
-    const { hint, exitCode, retryable, noEffect } = row;
     // The text for clients of other languages ends with the hint.
-    const what = error.details.replace(`; ${hint}`, '');
-    const outcome = noEffect ? 'not-done' : 'unknown';
-    return new KvsError(name, what, hint, exitCode, retryable, outcome, error);
+    const what = error.details.replace(`; ${row.hint}`, '');
+    return new KvsError(name, what, row.hint, { cause: error });
   }
   const denial = error.denial();
   if (denial !== null) return denial;
@@ -41,6 +39,6 @@ export function failureOfCall(error: CallError, address: string, mayHaveEffect: 
     exitCode === Exit.Usage
       ? 'add --describe to see what the method takes'
       : 'see `kvs-client status`';
-  const isRetryable = exitCode === Exit.Unavailable;
-  return new KvsError(name, error.reason, hint, exitCode, isRetryable, 'not-done', error);
+  const traits = { exitCode, retryable: exitCode === Exit.Unavailable, cause: error };
+  return new KvsError(name, error.reason, hint, { ...traits, outcome: 'not-done' });
 }

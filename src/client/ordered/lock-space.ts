@@ -34,7 +34,7 @@ export async function lockStoreOf(
       'may not access it';
     const command = `kvs-client namespace create ${LOCK_SPACE} --kind ordered`;
     const hint = `ask an administrator to run \`${command}\`, and to grant you access`;
-    throw new KvsError(error.code, why, hint, error.exitCode, false, 'not-done', error);
+    throw new KvsError(error.code, why, hint, { cause: error });
   }
   return open();
 }

@@ -514,5 +514,5 @@ function isPassing(error: unknown): boolean {
 }
 
 function notInTime(why: string, advice: string): KvsError {
-  return new KvsError('LOCK_TIMEOUT', why, `try again, or ${advice}`, 5, true, 'not-done');
+  return new KvsError('LOCK_TIMEOUT', why, `try again, or ${advice}`);
 }

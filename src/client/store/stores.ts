@@ -83,11 +83,8 @@ export class Stores {
         fail: (error) => {
           leave();
           // Each call gets an error with its own stack.
-          const { code, message, hint, exitCode, retryable, outcome, cause } = error as KvsError;
           const isOwn = error instanceof KvsError;
-          reject(
-            isOwn ? new KvsError(code, message, hint, exitCode, retryable, outcome, cause) : error,
-          );
+          reject(isOwn ? new KvsError(error.code, error.message, error.hint, error) : error);
         },
       };
       const timer = clock.setTimeout(() => waiter.fail(this.lateError(name)), timeoutMs);

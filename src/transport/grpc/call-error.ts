@@ -62,8 +62,8 @@ const ERROR_CODES: ReadonlyMap<number, ErrorCode> = new Map([
   [STATUS.UNAUTHENTICATED, 'UNAUTHENTICATED'],
 ]);
 
-/** Exit code when a client is unknown or has no permission. */
-const NOT_ALLOWED = 7;
+/** For a client that is unknown or has no permission, whatever the name of the refusal. */
+const DENIED = { exitCode: 7, retryable: false, outcome: 'not-done' } as const;
 
 /** Why an outgoing call has failed. */
 export class CallError extends Error {
@@ -117,7 +117,7 @@ export class CallError extends Error {
       ? 'give a valid certificate (option tls, or --certs-dir and --user) or token (option ' +
         'token, or --token-file)'
       : 'an administrator may change permissions with `kvs-client user grant`';
-    return new KvsError(this.errorCode, this.details, hint, NOT_ALLOWED, false, 'not-done', this);
+    return new KvsError(this.errorCode, this.details, hint, { ...DENIED, cause: this });
   }
 }
 

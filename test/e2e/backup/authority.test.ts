@@ -273,7 +273,7 @@ test('a new cluster takes all from an authenticated backup, also if an answer is
     .spyOn(client.admin.namespaces, 'create')
     .mockImplementationOnce(async (...args) => {
       await create(...args);
-      throw new KvsError('OUTCOME_UNKNOWN', 'a standby has taken over', '', 6, true, 'unknown');
+      throw new KvsError('OUTCOME_UNKNOWN', 'a standby has taken over', '');
     });
   expect(await kvsClient(['restore', '-', ...WITH_KEY], { client, stdin })).toMatchObject({
     code: 0,

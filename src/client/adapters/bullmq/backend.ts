@@ -68,14 +68,8 @@ export class Backend extends Finishing implements IQueueBackend {
     const why =
       `${count} jobs were not added, because their parent jobs changed during the call; ` +
       'all other jobs were added';
-    throw new KvsError(
-      'CONFLICT',
-      why,
-      'add the remaining jobs with another parent',
-      4,
-      false,
-      'unknown',
-    );
+    const hint = 'add the remaining jobs with another parent';
+    throw new KvsError('CONFLICT', why, hint, { outcome: 'unknown' });
   }
 
   /** As in Redis, a node whose parent is missing gets a code, and does not stop the others. */

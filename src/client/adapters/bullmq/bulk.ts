@@ -123,7 +123,7 @@ export class Bulk {
         `kvs has saved all ${this.count} changes to jobs, but this call failed while ` +
         'applying them';
       const hint = 'do not repeat the call; a worker will carry out the rest';
-      throw new KvsError('OUTCOME_UNKNOWN', `${why}: ${error.message}`, hint, 6, false, 'unknown');
+      throw new KvsError('OUTCOME_UNKNOWN', `${why}: ${error.message}`, hint, { retryable: false });
     });
   }
 

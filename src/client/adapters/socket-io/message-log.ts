@@ -192,7 +192,7 @@ export class MessageLog {
       `the Socket.IO adapter closed before kvs confirmed ${length} messages or saved sessions, ` +
       'which may be lost';
     const hint = 'await `io.close()` before you close the kvs client';
-    this.callbacks.onError(new KvsError('CLOSED', why, hint, 1, false, 'unknown'));
+    this.callbacks.onError(new KvsError('CLOSED', why, hint, { outcome: 'unknown' }));
   }
 
   async #run(): Promise<void> {
