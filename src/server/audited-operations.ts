@@ -1,8 +1,6 @@
 import { isUtf8 } from 'node:buffer';
 import { createHash } from 'node:crypto';
 
-import { status } from '@grpc/grpc-js';
-
 import type { Key } from '../core/common/ids.js';
 import { Code, CODES } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
@@ -28,6 +26,7 @@ import type { IndirectDeletion } from '../core/protocol/outbox.js';
 import { namespaceOf, plainKey } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
 import { refusalError } from '../transport/grpc-errors.js';
+import { STATUS } from '../transport/grpc/call-error.js';
 import { type AuditLog, originOf } from '../transport/security/audit-log.js';
 import { type Identity, isForwarded, userCalled } from '../transport/security/identity.js';
 import type { Answers, OperationSink } from '../transport/streams/operation-sink.js';
@@ -86,7 +85,7 @@ export class AuditedOperations implements OperationSink {
     const { code, version, detail } = result;
     const { kind, ordered } = operation;
     const { name, grpcStatus } = CODES[code];
-    const isDenied = grpcStatus === status.PERMISSION_DENIED;
+    const isDenied = grpcStatus === STATUS.PERMISSION_DENIED;
     if (!isDenied && !isWrite(operation)) return;
     if (code === Code.ConditionNotMet && isTrial(operation)) return;
     const { log } = this;

@@ -1,4 +1,3 @@
-import type { ServiceError } from '@grpc/grpc-js';
 import type { Logger } from 'pino';
 
 import type { ErrorCode } from '../runtime/error-code.js';
@@ -14,6 +13,7 @@ import { unavailableError } from '../transport/grpc-errors.js';
 import { CallError, STANDBY, STATUS } from '../transport/grpc/call-error.js';
 import type { Call, Cancellable, Channel } from '../transport/grpc/channel.js';
 import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
+import type { ServiceError } from '../transport/grpc/handlers.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { leaderMessageToWire } from '../wire/convert-leader.js';
 import { required, WireError } from '../wire/binary.js';

@@ -1,11 +1,3 @@
-import type {
-  ServerDuplexStream,
-  ServerUnaryCall,
-  sendUnaryData,
-  ServiceError,
-  UntypedServiceImplementation,
-} from '@grpc/grpc-js';
-
 import { Code } from '../core/common/codes.js';
 import { type Resource, Shares } from '../core/common/shares.js';
 import { NOT_LEADER } from '../core/view-leader/registration.js';
@@ -17,6 +9,7 @@ import {
   refusalError,
   unavailableError,
 } from '../transport/grpc-errors.js';
+import type { Done, ServerCall, ServerStream, ServiceError } from '../transport/grpc/handlers.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { fieldsFor } from '../transport/security/guard.js';
 import { ownerOf } from '../transport/security/identity.js';
@@ -48,16 +41,16 @@ export function leaderRelay(
   calls: () => Set<Cancellable> | undefined = () => undefined,
   open = new Shares(RELAYED),
   addresses = '',
-): UntypedServiceImplementation {
+): Record<string, unknown> {
   const notLeader = (): Partial<ServiceError> =>
     preconditionError(NOT_LEADER, notLeaderText(addresses));
-  const relay: UntypedServiceImplementation = {};
+  const relay: Record<string, unknown> = {};
   for (const [name, method] of Object.entries(LeaderServiceService)) {
     if (method.requestStream || method.responseStream) {
-      relay[name] = (call: ServerDuplexStream<unknown, unknown>) => call.emit('error', notLeader());
+      relay[name] = (call: ServerStream<unknown, unknown>) => call.emit('error', notLeader());
       continue;
     }
-    relay[name] = (call: ServerUnaryCall<unknown, unknown>, done: sendUnaryData<unknown>) => {
+    relay[name] = (call: ServerCall<unknown>, done: Done<unknown>) => {
       const channel = leader();
       const owner = ownerOf(senderOf(call));
       if (DIRECT.has(name)) done(notLeader());
@@ -100,6 +93,6 @@ function relayed(error: CallError): Partial<ServiceError> {
   const own = error.mayHaveEffect ? 'OUTCOME_UNKNOWN' : 'UNAVAILABLE';
   const why = `view leader: ${error.refusal === '' ? error.reason : error.details}`;
   const refusal = refusalError(error.status, error.refusal === '' ? own : error.errorCode, why);
-  if (error.active !== '') refusal.metadata!.set(LEADER_FIELD, error.active);
+  if (error.active !== '') refusal.trailers![LEADER_FIELD] = error.active;
   return refusal;
 }

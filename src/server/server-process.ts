@@ -13,6 +13,7 @@ import { LogReplay } from '../core/server/log-replay.js';
 import type { Storage } from '../storage/storage.js';
 import { sizeText } from '../core/common/size-text.js';
 import { isLoopback, parseAddress } from '../transport/address.js';
+import type { Handlers } from '../transport/grpc/handlers.js';
 import { type Handler, senderOf } from '../transport/grpc/method.js';
 import { HttpListener, type HttpPages, type Readiness } from '../transport/http-listener.js';
 import { servePeer } from '../transport/streams/peer-link.js';
@@ -28,7 +29,6 @@ import { type Guard, type GuardOptions, guardOf } from '../transport/security/gu
 import { Rule } from '../transport/security/rules.js';
 import { Signpost } from '../transport/signpost.js';
 import { launchToWire } from '../wire/convert-view.js';
-import type { KeyValueServiceServer } from '../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import { withSharedView } from '../wire/shared-views.js';
 import { type DiskSpaceLevel, DiskWatch } from '../runtime/disk-watch.js';
@@ -490,7 +490,7 @@ export class ServerProcess {
     const gateway = new Gateway(this.inbound, this.audit);
     const getServerView = withSharedView(KEY_VALUE_METHODS.getServerView);
     listener.addService({ ...KEY_VALUE_METHODS, getServerView }, keyValueService(gateway));
-    const activity: Pick<KeyValueServiceServer, 'getActivity'> = {
+    const activity: Pick<Handlers<typeof KEY_VALUE_METHODS>, 'getActivity'> = {
       getActivity: (call, done) => {
         const rule = call.request.withoutKeys === true ? Rule.User : Rule.Admin;
         const refusal = this.guard.refusal(rule, senderOf(call), 'GetActivity');

@@ -1,6 +1,5 @@
-import type { sendUnaryData } from '@grpc/grpc-js';
-
 import { Code } from '../core/common/codes.js';
+import type { Done } from '../transport/grpc/handlers.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { serviceError } from '../transport/grpc-errors.js';
 import type { KEY_VALUE_METHODS } from '../transport/methods.js';
@@ -21,7 +20,7 @@ export function keyValueService(
   const { inbound, audit: log } = gateway;
   const viewAs =
     (userOf: (call: object) => string | null) =>
-    (call: object, done: sendUnaryData<GetServerViewResponse>) => {
+    (call: object, done: Done<GetServerViewResponse>) => {
       const { view } = inbound;
       if (view !== null) done(null, { view: sharedView(view, userOf(call)) });
       else

@@ -1,13 +1,12 @@
 import type { Buffer } from 'node:buffer';
 
-import type { MethodDefinition, ServiceError } from '@grpc/grpc-js';
-
 import { Code } from '../core/common/codes.js';
 import { WireError } from '../wire/binary.js';
 import { checkRanges, OutOfRange } from '../wire/check.js';
 import { REQUESTS } from '../wire/gen/fields.js';
 import { EXCHANGE, SEND } from './methods.js';
 import { serviceError } from './grpc-errors.js';
+import type { MethodDefinition, ServiceError } from './grpc/handlers.js';
 
 /** Methods whose frames are checked by `wire/exchange-codec.ts` and `wire/peer-codec.ts`. */
 const FRAMES: ReadonlySet<string> = new Set([EXCHANGE.path, SEND.path]);
@@ -23,9 +22,7 @@ export function readerOf({
   path,
   requestDeserialize,
   trim,
-}: MethodDefinition<unknown, unknown> & { readonly trim?: (bytes: Buffer) => Buffer }): (
-  bytes: Buffer,
-) => unknown {
+}: MethodDefinition & { readonly trim?: (bytes: Buffer) => Buffer }): (bytes: Buffer) => unknown {
   if (FRAMES.has(path)) return requestDeserialize;
   const name = (REQUESTS as Partial<typeof REQUESTS>)[path as keyof typeof REQUESTS];
   const isOfNames = path.startsWith('/grpc.');

@@ -1,7 +1,6 @@
-import type { ServiceError } from '@grpc/grpc-js';
-
 import { Code } from '../core/common/codes.js';
 import { serviceError, unavailableError } from './grpc-errors.js';
+import type { ServiceError } from './grpc/handlers.js';
 
 /** The cluster of a process that listens. */
 export interface OwnCluster {

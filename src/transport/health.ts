@@ -1,15 +1,14 @@
-import { type ServerWritableStream, status } from '@grpc/grpc-js';
-
 import {
   type HealthCheckRequest,
   type HealthCheckResponse,
   HealthCheckResponse_ServingStatus as Serving,
-  type HealthServer,
   HealthService,
 } from '../wire/gen/grpc/health/v1/health.js';
 import type { ServiceHost } from './methods.js';
+import { STATUS } from './grpc/call-error.js';
+import type { Handlers, ServerStream } from './grpc/handlers.js';
 
-type Watcher = ServerWritableStream<HealthCheckRequest, HealthCheckResponse>;
+type Watcher = ServerStream<HealthCheckRequest, HealthCheckResponse>;
 
 /** The standard health service, for every service of one process. */
 export class Health {
@@ -40,11 +39,11 @@ export class Health {
   }
 
   addTo(server: ServiceHost): void {
-    const handlers: HealthServer = {
+    const handlers: Handlers<typeof HealthService> = {
       check: (call, done) => {
         const { service } = call.request;
         if (this.knows(service)) done(null, this.response(service));
-        else done({ code: status.NOT_FOUND, details: `there is no service ${service} here` });
+        else done({ code: STATUS.NOT_FOUND, details: `there is no service ${service} here` });
       },
       watch: (call: Watcher) => {
         const { service } = call.request;

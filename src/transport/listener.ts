@@ -2,8 +2,6 @@ import type { Buffer } from 'node:buffer';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { createServer as createTlsServer } from 'node:tls';
 
-import { type ServiceDefinition, type ServiceError, status } from '@grpc/grpc-js';
-
 import { callerProblem } from '../core/common/build.js';
 import { Code } from '../core/common/codes.js';
 import { type Usage, WARNING_PERCENT } from '../core/common/shares.js';
@@ -13,7 +11,8 @@ import { readerOf } from './checked.js';
 import { clusterRefusal, type OwnCluster } from './cluster-id.js';
 import { connectionLimit } from '../runtime/descriptors.js';
 import { BUILD_FIELD, buildIn } from './grpc/build-field.js';
-import { CLUSTER_FIELD } from './grpc/call-error.js';
+import { CLUSTER_FIELD, STATUS } from './grpc/call-error.js';
+import type { ServiceDefinition, ServiceError } from './grpc/handlers.js';
 import type { Handler, Method } from './grpc/method.js';
 import { statusBlock } from './grpc/status-fields.js';
 import { StreamCall } from './grpc/stream-call.js';
@@ -358,7 +357,7 @@ export class Listener implements ServiceHost {
     if (method === undefined) {
       const where = signpost === null ? '' : `: ${signpost.at('gRPC')}`;
       const details = `${path} is not served here${where}`;
-      return refuse(stream, statusBlock({ code: status.UNIMPLEMENTED, details }, true));
+      return refuse(stream, statusBlock({ code: STATUS.UNIMPLEMENTED, details }, true));
     }
     // Before the guard, because another cluster does not know the user either.
     const misdirected = this.misdirected(head);

@@ -2,20 +2,15 @@ import { Buffer } from 'node:buffer';
 
 import { BinaryWriter } from '@bufbuild/protobuf/wire';
 
-import type { MethodDefinition, sendUnaryData, ServiceDefinition } from '@grpc/grpc-js';
-
 import {
   DeleteResponse,
   GetResponse,
   KeyValueServiceService,
   SetResponse,
 } from '../wire/gen/kvs/v1/kv.js';
-import {
-  type PeerServiceServer,
-  PeerServiceService,
-  type SendResponse,
-} from '../wire/gen/kvs/v1/peer.js';
+import { PeerServiceService, type SendResponse } from '../wire/gen/kvs/v1/peer.js';
 import type { FrameCall } from './streams/frame-call.js';
+import type { Done, Handlers, MethodDefinition, ServiceDefinition } from './grpc/handlers.js';
 
 /** A server to which gRPC services can be added. */
 export interface ServiceHost {
@@ -80,6 +75,6 @@ export const PEER_METHODS = { ...PeerServiceService, send: SEND };
 
 /** Handlers of `PEER_METHODS`. */
 export type PeerHandlers = {
-  send: (call: FrameCall, done: sendUnaryData<SendResponse>) => void;
-  identify?: PeerServiceServer['identify'];
+  send: (call: FrameCall, done: Done<SendResponse>) => void;
+  identify?: Handlers<typeof PeerServiceService>['identify'];
 };

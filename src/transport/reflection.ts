@@ -4,7 +4,6 @@ import {
   FileDescriptorProtoSchema,
   FileDescriptorSetSchema,
 } from '@bufbuild/protobuf/wkt';
-import { type ServerDuplexStream, status } from '@grpc/grpc-js';
 
 import { fileDescriptorSetBase64 } from '../wire/gen/descriptors.js';
 import {
@@ -13,6 +12,8 @@ import {
   ServerReflectionService,
 } from '../wire/gen/grpc/reflection/v1/reflection.js';
 import type { ServiceHost } from './methods.js';
+import { STATUS } from './grpc/call-error.js';
+import type { ServerStream } from './grpc/handlers.js';
 
 type Answer = NonNullable<Response['messageResponse']>;
 
@@ -23,7 +24,7 @@ let descriptors: FileRegistry | undefined;
 
 /** Server reflection (v1 and v1alpha) from the descriptors that the code was generated from. */
 export function addReflection(server: ServiceHost, services: readonly string[]): void {
-  const handler = (call: ServerDuplexStream<Request, Response>): void => {
+  const handler = (call: ServerStream<Request, Response>): void => {
     const registry = (descriptors ??= createFileRegistry(
       fromBinary(FileDescriptorSetSchema, Buffer.from(fileDescriptorSetBase64, 'base64')),
     ));
@@ -60,7 +61,7 @@ function answer(request: Request, registry: FileRegistry, services: readonly str
       return fileAnswer(registry, fileOf(registry, ask.value), ask.value);
     default:
       return failure(
-        status.UNIMPLEMENTED,
+        STATUS.UNIMPLEMENTED,
         'reflection supports only requests for files and services',
       );
   }
@@ -88,7 +89,7 @@ function fileAnswer(registry: FileRegistry, name: string | undefined, asked: str
     for (const { name: dependency } of found.dependencies) add(dependency);
   };
   if (name !== undefined) add(name);
-  if (files.size === 0) return failure(status.NOT_FOUND, `gRPC reflection does not know ${asked}`);
+  if (files.size === 0) return failure(STATUS.NOT_FOUND, `gRPC reflection does not know ${asked}`);
   const fileDescriptorProto = Array.from(files.values(), (bytes) => Buffer.from(bytes));
   return { $case: 'fileDescriptorResponse', value: { fileDescriptorProto } };
 }

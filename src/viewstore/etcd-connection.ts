@@ -2,15 +2,14 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { SecureContextOptions } from 'node:tls';
 
-import { status } from '@grpc/grpc-js';
-
+import { STATUS } from '../transport/grpc/call-error.js';
 import { AuthService } from '../wire/gen/etcd/rpc.js';
 import { EtcdMember, type EtcdMethod, Refusal } from './etcd-member.js';
 import { readSetting, Routes, storeError } from './remote.js';
 
 const LOGIN_MS = 5000;
 /** Statuses of a token that has expired, is older than a change of users, or is missing. */
-const STALE_TOKEN: readonly status[] = [status.UNAUTHENTICATED, status.INVALID_ARGUMENT];
+const STALE_TOKEN: readonly number[] = [STATUS.UNAUTHENTICATED, STATUS.INVALID_ARGUMENT];
 
 /** Each has the meaning of the flag of `etcdctl`, and defaults to its `ETCDCTL_…` variable. */
 export interface EtcdOptions {
@@ -93,7 +92,7 @@ export class EtcdConnection {
         const answer = await member.call(AuthService.authenticate, login, '', signal);
         if (!(answer instanceof Refusal)) return answer.token;
         // Authentication is not enabled.
-        if (answer.code === status.FAILED_PRECONDITION) return '';
+        if (answer.code === STATUS.FAILED_PRECONDITION) return '';
         throw answer.error;
       },
     );

@@ -4,9 +4,8 @@ import { get } from 'node:https';
 import { join } from 'node:path';
 import type { ConnectionOptions } from 'node:tls';
 
-import { status } from '@grpc/grpc-js';
-
 import { isLoopback, parseAddress } from '../transport/address.js';
+import { STATUS } from '../transport/grpc/call-error.js';
 import { AuthService, ClusterService, KVService, RangeRequest } from '../wire/gen/etcd/rpc.js';
 import type { EtcdConnection } from './etcd-connection.js';
 import { EtcdMember, Refusal } from './etcd-member.js';
@@ -170,7 +169,7 @@ export class EtcdProbes {
         '',
         signal,
       );
-      if (login instanceof Refusal && login.code !== status.FAILED_PRECONDITION) throw login.error;
+      if (login instanceof Refusal && login.code !== STATUS.FAILED_PRECONDITION) throw login.error;
       return 'served';
     } catch (error) {
       // After a successful handshake, a lost connection is no refusal.

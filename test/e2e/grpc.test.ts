@@ -12,9 +12,8 @@ import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import { connect, type KvsClient } from '../../src/client/index.js';
 import { internals } from '../../src/client/internal.js';
-import { channelCredentials, channelOptions } from '../../src/tools/harness/grpc-js.js';
+import { channelCredentials, channelOptions, codeOf } from '../../src/tools/harness/grpc-js.js';
 import { LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
-import { codeOf } from '../../src/transport/grpc-errors.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
 import { afterTest } from './support.js';
 

@@ -1,8 +1,7 @@
 import type { Buffer } from 'node:buffer';
 
-import type { MethodDefinition, ServiceError } from '@grpc/grpc-js';
-
 import { STATUS } from '../../transport/grpc/call-error.js';
+import type { MethodDefinition, ServiceError } from '../../transport/grpc/handlers.js';
 import type { Handler } from '../../transport/grpc/method.js';
 import type { PartedMessage } from '../../transport/grpc/parted-message.js';
 import type { StreamCall } from '../../transport/grpc/stream-call.js';
@@ -25,7 +24,7 @@ export function addEtcdServices(listener: Listener, server: EtcdServer): void {
       ...method,
       requestDeserialize: (bytes: Buffer) => decodeRequest(method, bytes, requestBytes),
       responseSerialize: ENCODERS[method.path] ?? method.responseSerialize,
-    } as unknown as MethodDefinition<unknown, unknown>;
+    } as unknown as MethodDefinition;
     const serve = method.responseStream ? serveStream : serveUnary;
     const handler: Handler = (call, done) => serve(server, method, call as never, done);
     listener.addService({ definition }, { definition: handler }, rewordRefusal);

@@ -1,5 +1,3 @@
-import { type ServiceError, status } from '@grpc/grpc-js';
-
 import type { Conditions } from '../../client/api/namespace.js';
 import type { KeyWrite } from '../../client/store/store.js';
 import { Code, CODES } from '../../core/common/codes.js';
@@ -9,6 +7,8 @@ import { type KeyRange, only } from '../../core/common/ordered.js';
 import { justAfter } from '../../core/records/scan-pages.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { refusalError } from '../../transport/grpc-errors.js';
+import { STATUS } from '../../transport/grpc/call-error.js';
+import type { ServiceError } from '../../transport/grpc/handlers.js';
 import { toBinary } from '../../wire/binary.js';
 import type { Range, Write } from '../../wire/gen/kvs/v1/kv.js';
 import type { IdempotencyKey } from './gateway-call.js';
@@ -30,10 +30,10 @@ export function invalid(why: string, hint?: string): KvsError {
 export function serviceErrorOf(error: unknown): Partial<ServiceError> {
   if (!(error instanceof KvsError)) {
     const details = `the request failed with an internal error of the server: ${error}`;
-    return { code: status.INTERNAL, details };
+    return { code: STATUS.INTERNAL, details };
   }
   const { code, message, hint } = error;
-  return refusalError(STATUSES.get(code) ?? status.INTERNAL, code, `${message}; ${hint}`);
+  return refusalError(STATUSES.get(code) ?? STATUS.INTERNAL, code, `${message}; ${hint}`);
 }
 
 export function keyRangeOf(range: Range | undefined): KeyRange {

@@ -1,11 +1,10 @@
-import type { sendUnaryData } from '@grpc/grpc-js';
-
 import type { HashedStore } from '../../client/store/hashed-store.js';
 import { SessionStore } from '../../client/store/session-store.js';
 import type { Store } from '../../client/store/store.js';
 import { Code } from '../../core/common/codes.js';
 import type { Result } from '../../core/common/operation.js';
 import { KvsError } from '../../runtime/kvs-error.js';
+import type { Done } from '../../transport/grpc/handlers.js';
 import { asBuffer, toBinary } from '../../wire/binary.js';
 import { recordToWire } from '../../wire/convert-operation.js';
 import type { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
@@ -115,7 +114,7 @@ const METHODS: {
 export function unaryHandlers(gateway: Gateway): Record<Name, unknown> {
   const handlers = Object.entries(METHODS).map(([name, method]) => [
     name,
-    (call: UnaryRequest, done: sendUnaryData<unknown>) =>
+    (call: UnaryRequest, done: Done<unknown>) =>
       serve(gateway, call, done, method as (store: Store, request: object) => Promise<unknown>),
   ]);
   return Object.fromEntries(handlers) as Record<Name, unknown>;
@@ -124,7 +123,7 @@ export function unaryHandlers(gateway: Gateway): Record<Name, unknown> {
 async function serve(
   gateway: Gateway,
   call: UnaryRequest,
-  done: sendUnaryData<unknown>,
+  done: Done<unknown>,
   method: (store: Store, request: object) => Promise<unknown>,
 ): Promise<void> {
   const { request } = call;

@@ -2,9 +2,17 @@
 import { Buffer } from 'node:buffer';
 import { checkServerIdentity } from 'node:tls';
 
-import { type ChannelCredentials, type ChannelOptions, credentials, Metadata } from '@grpc/grpc-js';
+import {
+  type ChannelCredentials,
+  type ChannelOptions,
+  credentials,
+  Metadata,
+  type ServiceError,
+  status,
+} from '@grpc/grpc-js';
 
 import { parseAddress } from '../../transport/address.js';
+import { CODE_FIELD } from '../../transport/grpc/call-error.js';
 import { MESSAGE_BYTES } from '../../transport/limits.js';
 import { type Credentials, TlsCredentials } from '../../transport/security/credentials.js';
 
@@ -20,6 +28,11 @@ export function channelOptions(): ChannelOptions {
     // Otherwise Node.js warns when the name is an address. `channelCredentials` check the real one.
     'grpc.ssl_target_name_override': 'kvs',
   };
+}
+
+/** Returns the name of a refusal, or else that of the status. */
+export function codeOf(error: ServiceError): string {
+  return String(error.metadata.get(CODE_FIELD)[0] ?? status[error.code]);
 }
 
 export function insecure(): ChannelCredentials {

@@ -3,7 +3,7 @@ import { Code, CODES } from '../../core/common/codes.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 
 /** The status codes of gRPC, by number. */
-const STATUS_NAMES = [
+export const STATUS_NAMES = [
   'OK',
   'CANCELLED',
   'UNKNOWN',
@@ -23,7 +23,7 @@ const STATUS_NAMES = [
   'UNAUTHENTICATED',
 ] as const;
 
-/** Equals `status` of grpc-js, which the client library does not load. */
+/** The status codes of gRPC, by name. */
 export const STATUS = Object.fromEntries(
   STATUS_NAMES.map((name, code) => [name, code]),
 ) as Readonly<Record<(typeof STATUS_NAMES)[number], number>>;

@@ -1,20 +1,16 @@
 import type { Buffer } from 'node:buffer';
 
-import type { MethodDefinition, ServiceError, status } from '@grpc/grpc-js';
-
 import { type HeaderFields, valueOf } from '../http2/hpack.js';
 import type { Identity } from '../security/identity.js';
 import type { Rule } from '../security/rules.js';
+import type { Done, MethodDefinition, ServiceError } from './handlers.js';
 
 /** A handler as in grpc-js: gets a call and, unless the answer is a stream, a callback for it. */
-export type Handler = (
-  call: unknown,
-  done: (error: Partial<ServiceError> | null, value?: unknown) => void,
-) => void;
+export type Handler = (call: unknown, done: Done<unknown>) => void;
 
 /** A method of a service and its handler. */
 export interface Method {
-  readonly definition: MethodDefinition<unknown, unknown>;
+  readonly definition: MethodDefinition;
   /** Decodes a request. Throws WireError if it is not valid. */
   readonly read: (bytes: Buffer) => unknown;
   readonly handle: Handler;
@@ -33,7 +29,7 @@ export function senderOf(call: unknown): Identity {
 
 /** How a stream closed. `code` is OK if no error occurred. */
 export interface Ended {
-  readonly code: status;
+  readonly code: number;
   readonly details: string;
   /** Name of the refusal if a kvs process sent one. */
   readonly refusal?: string;

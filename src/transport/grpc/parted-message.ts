@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer';
 
-import { type ServiceError, status } from '@grpc/grpc-js';
-
 import type { CallStream } from '../http2/stream.js';
 import { PREFIX_BYTES, writePrefix } from './message-reader.js';
+import { STATUS } from './call-error.js';
+import type { ServiceError } from './handlers.js';
 
 /** Other streams of the connection have their turn after this number of bytes. */
 const SLICE_BYTES = 256 * 1024;
@@ -45,7 +45,7 @@ export async function sendParts(
       prefix = null;
       call.beforeWrite(sent.length);
       const error = await new Promise((resolve) => stream.writePart(sent, resolve));
-      if (error) throw { code: status.CANCELLED, details: 'the stream is closed' };
+      if (error) throw { code: STATUS.CANCELLED, details: 'the stream is closed' };
     }
   };
   try {
@@ -68,11 +68,11 @@ export async function sendParts(
     return null;
   } catch (error) {
     const { code, details } = (error ?? {}) as Partial<ServiceError>;
-    if (typeof code === 'number' && code !== status.OK && details !== undefined) {
+    if (typeof code === 'number' && code !== STATUS.OK && details !== undefined) {
       return error as Partial<ServiceError>;
     }
     return {
-      code: status.INTERNAL,
+      code: STATUS.INTERNAL,
       details: `the server could not encode or send its answer: ${String(error)}`,
     };
   }

@@ -1,9 +1,8 @@
 import { Buffer } from 'node:buffer';
 
-import { type ServiceError, status } from '@grpc/grpc-js';
-
-import { ACCEPTED_FIELD } from './call-error.js';
+import { ACCEPTED_FIELD, STATUS } from './call-error.js';
 import { encodeFields, type HeaderField } from '../http2/hpack.js';
+import type { ServiceError } from './handlers.js';
 
 /** First fields of every gRPC answer. */
 const HEAD: readonly HeaderField[] = [
@@ -19,13 +18,10 @@ export const OK_BLOCK = encodeFields([['grpc-status', '0']]);
 
 /** Encodes the fields that end an answer. `isWhole`: the answer consists of these fields only. */
 export function statusBlock(error: Partial<ServiceError>, isWhole: boolean): Buffer {
-  const { code = status.UNKNOWN, details = '', metadata } = error;
+  const { code = STATUS.UNKNOWN, details = '', trailers = {} } = error;
   const fields: HeaderField[] = isWhole ? [...HEAD] : [];
   fields.push(['grpc-status', String(code)], ['grpc-message', encodeText(details)]);
-  for (const [name, value] of Object.entries(metadata?.toHttp2Headers() ?? {})) {
-    fields.push([name, String(value)]);
-  }
-  return encodeFields(fields);
+  return encodeFields([...fields, ...Object.entries(trailers)]);
 }
 
 /** Percent-encoded UTF-8, cut between characters. */

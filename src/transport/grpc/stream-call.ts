@@ -1,8 +1,6 @@
 import { Buffer } from 'node:buffer';
 import { EventEmitter } from 'node:events';
 
-import { type ServiceError, status } from '@grpc/grpc-js';
-
 import { Code } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
 import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
@@ -21,6 +19,8 @@ import { deadlineOf, encodingOf, type Method, needsLeader } from './method.js';
 import { PartedMessage, sendParts } from './parted-message.js';
 import { SIGNS_FIELD, SignsOfLife } from './signs-of-life.js';
 import { ACCEPTED_BLOCK, HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
+import { STATUS } from './call-error.js';
+import type { ServiceError } from './handlers.js';
 
 interface Received {
   readonly bytes: Buffer;
@@ -101,7 +101,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     this.signs = wantsSigns ? new SignsOfLife((sign) => this.sendSign(sign)) : null;
     this.reader = new MessageReader(
       (bytes, isCompressed) => this.onMessage(bytes, isCompressed),
-      (why) => this.fail({ code: status.RESOURCE_EXHAUSTED, details: why }),
+      (why) => this.fail({ code: STATUS.RESOURCE_EXHAUSTED, details: why }),
       stream.memory,
     );
     this.on('error', (error: Partial<ServiceError>) => this.refuse(error));
@@ -216,7 +216,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     this.unsentBytes += frame.length;
     if (this.unsentBytes > STREAM_LIMITS.waitingBytes) {
       this.fail({
-        code: status.RESOURCE_EXHAUSTED,
+        code: STATUS.RESOURCE_EXHAUSTED,
         details: 'the client does not read the messages of this stream',
       });
       return false;
@@ -302,7 +302,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     if (!last || this.isOver) return;
     if (this.reader.isInside) {
       this.fail({
-        code: status.INTERNAL,
+        code: STATUS.INTERNAL,
         details: 'the last gRPC message of the request is truncated',
       });
       return;
@@ -319,7 +319,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   private mayContinue(): boolean {
     const refusal = this.isOver ? null : this.method.refusal(this.sender);
     // Not the status of the refusal, which would mean that nothing of the call had an effect.
-    if (refusal !== null) this.fail({ code: status.ABORTED, details: refusal.details ?? '' });
+    if (refusal !== null) this.fail({ code: STATUS.ABORTED, details: refusal.details ?? '' });
     return !this.isOver;
   }
 
@@ -390,7 +390,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     this.isRead = false;
     if (this.method.definition.requestStream) this.emit('end');
     else if (this.request === null) {
-      this.fail({ code: status.INTERNAL, details: 'the gRPC request has no message' });
+      this.fail({ code: STATUS.INTERNAL, details: 'the gRPC request has no message' });
     } else if (this.signs === null && this.mayContinue()) this.start();
   }
 
@@ -398,7 +398,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     const { encoding } = this;
     if (!ENCODINGS.has(encoding)) {
       const details = `messages compressed by ${encoding} are not accepted`;
-      this.fail({ code: status.UNIMPLEMENTED, details });
+      this.fail({ code: STATUS.UNIMPLEMENTED, details });
       return;
     }
     this.isInflating = true;
@@ -410,7 +410,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
         return;
       }
       if (plain === null) {
-        this.fail({ code: status.INTERNAL, details: 'a gRPC message cannot be decompressed' });
+        this.fail({ code: STATUS.INTERNAL, details: 'a gRPC message cannot be decompressed' });
         return;
       }
       this.receivedBytes += plain.length - bytes.length;
@@ -428,7 +428,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     const most = isWatch ? WATCH_REQUEST_BYTES : KEPT_REQUEST_BYTES;
     if (bytes > most) {
       const details = `the request has ${bytes} bytes, more than ${most}, which is the limit`;
-      this.fail({ code: status.RESOURCE_EXHAUSTED, details });
+      this.fail({ code: STATUS.RESOURCE_EXHAUSTED, details });
     } else if (this.memory.take(bytes)) this.ownBytes += bytes;
     else this.fail(serviceError(Code.Overloaded, NO_MEMORY));
     return !this.isOver;
@@ -449,7 +449,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
       }
       const why = error instanceof Error ? error.message : String(error);
       this.fail({
-        code: status.INTERNAL,
+        code: STATUS.INTERNAL,
         details: `the server cannot decode a gRPC message of the request: ${why}`,
       });
       return;

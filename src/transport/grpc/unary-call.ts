@@ -1,7 +1,5 @@
 import { Buffer } from 'node:buffer';
 
-import { type ServiceError, status } from '@grpc/grpc-js';
-
 import { Code } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
 import { refusalOf } from '../checked.js';
@@ -21,11 +19,13 @@ import { deadlineOf, encodingOf, type Method, needsLeader } from './method.js';
 import { type PartedMessage, sendParts } from './parted-message.js';
 import { SIGNS_FIELD } from './signs-of-life.js';
 import { ACCEPTED_BLOCK, HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
+import { STATUS } from './call-error.js';
+import type { ServiceError } from './handlers.js';
 
 const EMPTY = Buffer.alloc(0);
 /** Longer than any operation, which takes at most a minute, ms. */
 const LONGEST_MS = 65_000;
-const LATE = { code: status.DEADLINE_EXCEEDED, details: 'the request did not arrive in time' };
+const LATE = { code: STATUS.DEADLINE_EXCEEDED, details: 'the request did not arrive in time' };
 
 /** A unary gRPC call: one request, one answer or refusal. */
 export class UnaryCall implements StreamOwner {
@@ -86,7 +86,7 @@ export class UnaryCall implements StreamOwner {
     if (this.size > PREFIX_BYTES + MESSAGE_BYTES) {
       this.isServed = true;
       this.refuse({
-        code: status.RESOURCE_EXHAUSTED,
+        code: STATUS.RESOURCE_EXHAUSTED,
         details: `the request message is too large; the limit is ${MESSAGE_BYTES} bytes`,
       });
     } else if (last) this.serve(this.body.subarray(0, this.size));
@@ -157,7 +157,7 @@ export class UnaryCall implements StreamOwner {
     const { encoding } = this;
     if (!ENCODINGS.has(encoding)) {
       const details = `messages compressed by ${encoding} are not accepted`;
-      this.refuse({ code: status.UNIMPLEMENTED, details });
+      this.refuse({ code: STATUS.UNIMPLEMENTED, details });
       return;
     }
     inflate(Buffer.from(message), this.stream.memory, (plain) => {
@@ -274,7 +274,7 @@ export class UnaryCall implements StreamOwner {
 
   private fail(what: string, error: unknown): void {
     const why = error instanceof Error ? error.message : String(error);
-    this.refuse({ code: status.INTERNAL, details: `${what}: ${why}` });
+    this.refuse({ code: STATUS.INTERNAL, details: `${what}: ${why}` });
   }
 
   private refuse(error: Partial<ServiceError>): void {

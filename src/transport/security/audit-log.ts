@@ -1,13 +1,12 @@
 import { createHash } from 'node:crypto';
 
-import { type ServiceError, status } from '@grpc/grpc-js';
-
-import { codeOf } from '../grpc-errors.js';
+import { CODE_FIELD, STATUS, STATUS_NAMES } from '../grpc/call-error.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { Logger } from '../../runtime/logger.js';
 import { LoggedProblem } from '../../runtime/logged-problem.js';
 import { type Identity, Role, STRANGERS } from './identity.js';
 import { RotatedFile, type RotationOptions } from './rotated-file.js';
+import type { ServiceError } from '../grpc/handlers.js';
 
 /** Equal refusals of this time share a line, ms. */
 const REPEATED_MS = 1000;
@@ -192,6 +191,5 @@ function hashed(subject: string): string {
 
 /** Returns the stable name of an error, or that of its gRPC status. */
 export function outcomeOf(error: Partial<ServiceError>): string {
-  const { metadata, code = status.UNKNOWN } = error;
-  return metadata === undefined ? status[code] : codeOf(error as ServiceError);
+  return error.trailers?.[CODE_FIELD] ?? STATUS_NAMES[error.code ?? STATUS.UNKNOWN]!;
 }

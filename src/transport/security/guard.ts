@@ -2,10 +2,10 @@ import { constants, createHash } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type { Server as TlsServer, TlsOptions, TLSSocket } from 'node:tls';
 
-import { type ServiceError, status } from '@grpc/grpc-js';
-
 import { isAdmin, isExpired, MONITOR, seesAll, type Users } from '../../core/view/access.js';
 import { isLoopback, parseAddress } from '../address.js';
+import { STATUS } from '../grpc/call-error.js';
+import type { ServiceError } from '../grpc/handlers.js';
 import { type HeaderField, type HeaderFields, valueOf } from '../http2/hpack.js';
 import { refusalError } from '../grpc-errors.js';
 import { KvsError } from '../../runtime/kvs-error.js';
@@ -269,10 +269,10 @@ export class TlsGuard implements Guard {
     { role, name, problem, isOver }: Identity,
   ): Partial<ServiceError> | null {
     if (rule === Rule.Anyone) return null;
-    if (isOver()) return refusalError(status.UNAUTHENTICATED, 'UNAUTHENTICATED', IS_OVER);
+    if (isOver()) return refusalError(STATUS.UNAUTHENTICATED, 'UNAUTHENTICATED', IS_OVER);
     if (role === Role.Server) return null;
     if (role === Role.Unknown) {
-      return refusalError(status.UNAUTHENTICATED, 'UNAUTHENTICATED', problem);
+      return refusalError(STATUS.UNAUTHENTICATED, 'UNAUTHENTICATED', problem);
     }
     if (rule === Rule.User) return null;
     if (rule === Rule.Admin && isAdmin(this.users(), name)) return null;
@@ -280,7 +280,7 @@ export class TlsGuard implements Guard {
     const also = rule === Rule.Monitor ? ` and the user ${MONITOR}` : '';
     const who = rule === Rule.Server ? 'servers' : `administrators${also}`;
     return refusalError(
-      status.PERMISSION_DENIED,
+      STATUS.PERMISSION_DENIED,
       'NOT_ALLOWED',
       `${name} may not call this method: only ${who} may`,
     );

@@ -1,7 +1,5 @@
 import type { Buffer } from 'node:buffer';
 
-import { status } from '@grpc/grpc-js';
-
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { type Operation, readdressed, refused, type Result } from '../../core/common/operation.js';
@@ -9,6 +7,7 @@ import { WireError } from '../../wire/binary.js';
 import { readRequest } from '../../wire/exchange-codec.js';
 import { ProtobufWriter } from '../../wire/protobuf-writer.js';
 import { writeResult } from '../../wire/result-codec.js';
+import { STATUS } from '../grpc/call-error.js';
 import { NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
 import { IS_OVER } from '../security/guard.js';
 import { Role, timeLeftOf, userOf } from '../security/identity.js';
@@ -76,7 +75,7 @@ export class ExchangeServer {
     this.outflow = new Outflow(call, () => this.flush());
     this.scans = new ScanQueue(call.memory, sink, () => this.unread);
     const resume = (): void => {
-      if (call.sender.isOver()) this.cut(status.ABORTED, IS_OVER);
+      if (call.sender.isOver()) this.cut(STATUS.ABORTED, IS_OVER);
       for (const carryOut of this.late.splice(0)) carryOut();
       this.resume();
     };
@@ -128,7 +127,7 @@ export class ExchangeServer {
     if (this.isEnding) this.endWhenAnswered();
     const isTooMuch = this.framesBytes > 0 && !this.call.memory.hasCapacity(0, true);
     if (isTooMuch || this.unread > STREAM_LIMITS.waitingBytes) {
-      this.cut(status.RESOURCE_EXHAUSTED, 'the client does not read the answers on this stream');
+      this.cut(STATUS.RESOURCE_EXHAUSTED, 'the client does not read the answers on this stream');
     }
   }
 
@@ -154,7 +153,7 @@ export class ExchangeServer {
       );
     } catch (error) {
       if (!(error instanceof WireError)) throw error;
-      this.cut(status.INVALID_ARGUMENT, error.message);
+      this.cut(STATUS.INVALID_ARGUMENT, error.message);
       return;
     }
     if (ids.length === 0) return;
@@ -283,7 +282,7 @@ export class ExchangeServer {
     return this.outstandingBytes > 2 * outstandingBytes || !this.call.memory.hasCapacity(0, true);
   }
 
-  private cut(code: status, details: string): void {
+  private cut(code: number, details: string): void {
     if (!this.isOpen) return;
     this.isOpen = false;
     this.frames = [];

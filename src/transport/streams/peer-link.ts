@@ -1,7 +1,5 @@
 import { Buffer } from 'node:buffer';
 
-import { type sendUnaryData, status } from '@grpc/grpc-js';
-
 import { backoffMs } from '../../runtime/backoff.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import type { PeerMessage } from '../../core/protocol/messages.js';
@@ -10,7 +8,9 @@ import { WireError } from '../../wire/binary.js';
 import { SendRequest, type SendResponse } from '../../wire/gen/kvs/v1/peer.js';
 import { ProtobufWriter } from '../../wire/protobuf-writer.js';
 import { readPeerRequest, type SendHead, writePeerMessage } from '../../wire/peer-codec.js';
+import { STATUS } from '../grpc/call-error.js';
 import { ClientCall, type Patience } from '../grpc/client-call.js';
+import type { Done } from '../grpc/handlers.js';
 import { PEER_PATIENCE, STREAM_LIMITS } from '../limits.js';
 import { SEND } from '../methods.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
@@ -178,36 +178,36 @@ export interface PeerSink {
 /** The receiving end. Refuses peers of other clusters and peers that mean another server. */
 export function servePeer(
   call: Pick<FrameCall, 'on' | 'memory' | 'sender'>,
-  done: sendUnaryData<SendResponse>,
+  done: Done<SendResponse>,
   sink: PeerSink,
 ): void {
   let from: Ordinal = 0;
   let open = true;
-  const refuse = (code: status, details: string): void => {
+  const refuse = (code: number, details: string): void => {
     if (!open) return;
     open = false;
     forget();
     done({ code, details });
   };
   const replace = (): void =>
-    refuse(status.ABORTED, 'the sending server has replaced this stream with a new one');
+    refuse(STATUS.ABORTED, 'the sending server has replaced this stream with a new one');
   const forget = (): void => {
     if (sink.streams.get(from) === replace) sink.streams.delete(from);
   };
   const accept = (head: SendHead | null): boolean => {
     const { clusterId = '', to = 0 } = head ?? {};
     if (sink.clusterId === '' && clusterId !== '') {
-      refuse(status.ABORTED, 'this server is starting: it does not belong to a cluster yet');
+      refuse(STATUS.ABORTED, 'this server is starting: it does not belong to a cluster yet');
       return false;
     }
     if (clusterId !== sink.clusterId || head === null || head.from === 0) {
       const details = `this server belongs to cluster ${sink.clusterId}, not ${clusterId}`;
-      refuse(status.FAILED_PRECONDITION, details);
+      refuse(STATUS.FAILED_PRECONDITION, details);
       return false;
     }
     if (to !== 0 && to !== sink.self) {
       refuse(
-        status.FAILED_PRECONDITION,
+        STATUS.FAILED_PRECONDITION,
         `the connection was meant for server ${to}, but has reached server ${sink.self}`,
       );
       return false;
@@ -215,7 +215,7 @@ export function servePeer(
     // A server never connects to itself. This is the view leader, which checks if we are reachable.
     if (head.from !== to && !isOf(call.sender, sink.certificateOf(head.from))) {
       refuse(
-        status.ABORTED,
+        STATUS.ABORTED,
         `the caller's certificate is not the one that server ${head.from} registered with`,
       );
       return false;
@@ -239,7 +239,7 @@ export function servePeer(
     } catch (error) {
       if (!(error instanceof WireError)) throw error;
       sink.complain?.(from, error);
-      refuse(status.INVALID_ARGUMENT, error.message);
+      refuse(STATUS.INVALID_ARGUMENT, error.message);
     }
   });
   call.on('end', () => {

@@ -5,6 +5,7 @@ import { createServer as createHttp2Server, type ServerHttp2Stream } from 'node:
 import { type AddressInfo, type Server as NetServer, Socket } from 'node:net';
 
 import {
+  Metadata,
   type sendUnaryData,
   Server,
   ServerCredentials,
@@ -87,7 +88,8 @@ describe.each([LibraryChannel, GrpcJsChannel])('%p', (Kind) => {
     const address = await serve({
       one: (call, done) => {
         seen = [call.metadata.get('kvs-cluster'), call.getDeadline() !== Infinity];
-        done(standbyError('other:1'));
+        const error = standbyError('other:1');
+        done({ ...error, metadata: Metadata.fromHttp2Headers(error.trailers!) });
       },
     });
     const refusal = await ask(channelTo(address), '', { clusterId: 'c', timeoutMs: 50_000 });

@@ -1,11 +1,10 @@
 import { Buffer } from 'node:buffer';
 
-import { type ServiceError, status } from '@grpc/grpc-js';
-
 import { Code } from '../../../core/common/codes.js';
 import type { Semaphore } from '../../../transport/fair-queue.js';
-import { CODE_FIELD } from '../../../transport/grpc/call-error.js';
+import { CODE_FIELD, STATUS } from '../../../transport/grpc/call-error.js';
 import { frameFor } from '../../../transport/grpc/frame-for.js';
+import type { ServiceError } from '../../../transport/grpc/handlers.js';
 import { statusBlock } from '../../../transport/grpc/status-fields.js';
 import { serviceError } from '../../../transport/grpc-errors.js';
 import { HEAD_BYTES } from '../../../transport/http2/frame.js';
@@ -28,7 +27,7 @@ const PART_BYTES = 4 * 1024 * 1024;
 /** Memory of the call and its parser. */
 const CALL_BYTES = 4096;
 const EMPTY = Buffer.alloc(0);
-const LATE = { code: status.DEADLINE_EXCEEDED, details: 'context deadline exceeded' };
+const LATE = { code: STATUS.DEADLINE_EXCEEDED, details: 'context deadline exceeded' };
 const CLOSED = new Error('the stream is closed');
 
 /** What the gRPC call has written: messages, or a part of one. `at`: the next byte to convert. */
@@ -234,7 +233,7 @@ export class JsonCall implements StreamOwner, CallStream, ByteSource {
     } catch (error) {
       const { code, message } = error as Error & { code?: unknown };
       const details = `the JSON of the request is not accepted: ${message.slice(0, 300)}`;
-      this.abort({ code: typeof code === 'number' ? code : status.INVALID_ARGUMENT, details });
+      this.abort({ code: typeof code === 'number' ? code : STATUS.INVALID_ARGUMENT, details });
       return true;
     }
     const isLast = reader.isDone || this.unread.length <= STEP_BYTES;
@@ -344,7 +343,7 @@ export class JsonCall implements StreamOwner, CallStream, ByteSource {
   private fail(error: unknown): void {
     if (this.isOver) return;
     const details = `the request failed with an internal error of the server: ${String(error)}`;
-    const refusal = { code: status.INTERNAL, details };
+    const refusal = { code: STATUS.INTERNAL, details };
     this.abort(refusal);
     this.conclude(decodeFields(statusBlock(refusal, false)));
   }

@@ -1,8 +1,7 @@
 import { isIP } from 'node:net';
 
-import { status } from '@grpc/grpc-js';
-
 import { Semaphore } from '../../../transport/fair-queue.js';
+import { STATUS } from '../../../transport/grpc/call-error.js';
 import { deadlineOf } from '../../../transport/grpc/method.js';
 import { type HeaderField, type HeaderFields, valueOf } from '../../../transport/http2/hpack.js';
 import type { RequestHead } from '../../../transport/http2/request-head.js';
@@ -46,10 +45,10 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
   };
   return (stream, head, call) => {
     const objection = objectionTo(head.fields, options);
-    if (objection !== '') return refuse(stream, head, 403, status.PERMISSION_DENIED, objection);
+    if (objection !== '') return refuse(stream, head, 403, STATUS.PERMISSION_DENIED, objection);
     const [path = '', query] = head.path.split('?', 2);
     if (path === '/version' || PROBE_PATHS.has(path)) {
-      if (head.method !== 'GET') return refuse(stream, head, 405, status.UNIMPLEMENTED, 'use GET');
+      if (head.method !== 'GET') return refuse(stream, head, 405, STATUS.UNIMPLEMENTED, 'use GET');
       if (path === '/version') sendText(stream, 200, VERSION);
       else void sendProbe(stream, options.checks, path, new URLSearchParams(query));
       return IGNORES;
@@ -62,11 +61,11 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
         stream,
         head,
         404,
-        status.NOT_FOUND,
+        STATUS.NOT_FOUND,
         [why, options.signpost?.at('gRPC') ?? []].flat().join('; '),
       );
     }
-    if (head.method !== 'POST') return refuse(stream, head, 501, status.UNIMPLEMENTED, 'use POST');
+    if (head.method !== 'POST') return refuse(stream, head, 501, STATUS.UNIMPLEMENTED, 'use POST');
     codecs ??= import('./codec.js');
     const inner = { ...head, path: method, fields: metadataOf(head.fields) };
     return new JsonCall(stream, {
@@ -113,7 +112,7 @@ function refuse(
   stream: CallStream,
   { method }: RequestHead,
   httpStatus: number,
-  ...error: [code: status, message: string]
+  ...error: [code: number, message: string]
 ): StreamOwner {
   if (method === 'HEAD') {
     sendHead(stream, httpStatus, null);

@@ -1,8 +1,9 @@
 import { Buffer } from 'node:buffer';
 
 import { type DescMessage, fromJson, type JsonValue, toBinary } from '@bufbuild/protobuf';
-import { status } from '@grpc/grpc-js';
 import { type ParsedElementInfo, Tokenizer, TokenParser } from '@streamparser/json';
+
+import { STATUS } from '../../../transport/grpc/call-error.js';
 
 /** Limits of one request, which bound the time of its conversion. */
 export const JSON_LIMITS = { bytes: 8 * 1024 * 1024, tokens: 65_536, depth: 128 } as const;
@@ -96,5 +97,5 @@ export class JsonReader {
 }
 
 function tooLarge(limit: string): Error {
-  return Object.assign(new Error(`it has more than ${limit}`), { code: status.RESOURCE_EXHAUSTED });
+  return Object.assign(new Error(`it has more than ${limit}`), { code: STATUS.RESOURCE_EXHAUSTED });
 }
