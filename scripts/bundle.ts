@@ -14,22 +14,9 @@ const root = fileURLToPath(new URL('../', import.meta.url));
 const dist = fileURLToPath(new URL('../dist/', import.meta.url));
 const outdir = `${dist}programs`;
 
-/**
- * Only the channel needs all of grpc-js. Other files use two small modules of it, so that most
- * commands of kvs-client do not load 60 more.
- */
-const GRPC = `export { Status as status } from '@grpc/grpc-js/build/src/constants.js';
-export { Metadata } from '@grpc/grpc-js/build/src/metadata.js';`;
 const packages: Plugin = {
   name: 'packages',
   setup(bundler) {
-    bundler.onResolve({ filter: /^@grpc\/grpc-js$/ }, ({ path, importer }) =>
-      importer.includes('/transport/grpc/grpc-js-') ? null : { path, namespace: 'parts' },
-    );
-    bundler.onLoad({ filter: /./, namespace: 'parts' }, () => ({
-      contents: GRPC,
-      resolveDir: root,
-    }));
     bundler.onResolve({ filter: /^[^./]/ }, ({ path }) =>
       IN_PROGRAMS.some((name) => path.startsWith(name)) ? null : { path, external: true },
     );

@@ -237,6 +237,16 @@ describe('imports', () => {
     expect(Array.from(targets.keys())).toEqual([]);
   });
 
+  test('only its channel imports grpc-js, so that most commands do not load it', () => {
+    const others = src.filter(
+      ({ path }) => !/^src\/(?:tools\/|transport\/grpc\/grpc-js-)/.test(path),
+    );
+    const importers = others.filter(({ text }) =>
+      importsOf(text).some((name) => name.startsWith('@grpc/grpc-js')),
+    );
+    expect(importers.map(({ path }) => path)).toEqual([]);
+  });
+
   test('only types come from classic-level, which would load its own binary', () => {
     const loading = [...src, ...tests].filter(({ text }) =>
       importsOf(withoutTypes(text)).some((name) => name.startsWith('classic-level')),

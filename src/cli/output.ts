@@ -112,15 +112,6 @@ export class Output {
     const hasColors = this.stdout.isTTY && !NO_COLOR && (TERM !== 'dumb' || FORCE_COLOR || CI);
     return hasColors ? styleText(color, text, { validateStream: false }) : text;
   }
-
-  get colors(): Record<'green' | 'yellow' | 'red', (text: string) => string> {
-    const { colored } = this;
-    return {
-      green: colored.bind(this, 'green'),
-      yellow: colored.bind(this, 'yellow'),
-      red: colored.bind(this, 'red'),
-    };
-  }
 }
 
 /** Returns `{name: text}`, or `{name_base64: …}` if the bytes are not UTF-8. */

@@ -1,14 +1,13 @@
 import { readFile } from 'node:fs/promises';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 
-import { status } from '@grpc/grpc-js';
-
 import { check } from '../client/arguments.js';
 import { Code } from '../core/common/codes.js';
 import { Shares } from '../core/common/shares.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Logger } from '../runtime/logger.js';
 import { parseAddress } from '../transport/address.js';
+import { STATUS } from '../transport/grpc/call-error.js';
 import type { Site } from '../transport/http-listener.js';
 import type { HeaderFields } from '../transport/http2/hpack.js';
 import { type AuditLog, originOf } from '../transport/security/audit-log.js';
@@ -168,7 +167,7 @@ export class ConsoleSite implements Site {
     const fields: HeaderFields = token === '' ? [] : [['authorization', BEARER + token]];
     const sender = guard.identityOf(unknown(addressOf(socket), 'the request has no token'), fields);
     const refusal = guard.refusal(Rule.User, sender, 'Console');
-    if (refusal === null || refusal.code === status.UNAVAILABLE) return { sender, token };
+    if (refusal === null || refusal.code === STATUS.UNAVAILABLE) return { sender, token };
     const hint = 'sign in with a token of `kvs-client token create`';
     throw KvsError.ofProcess('UNAUTHENTICATED', refusal.details ?? '', hint);
   }

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import type { LeaderServiceServer } from '../wire/gen/kvs/v1/leader.js';
+import type { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import type { Handler } from '../transport/grpc/method.js';
 import type { LeaderDriver } from './driver.js';
 
@@ -17,7 +17,7 @@ const COMMANDS = [
   'createToken',
   'revokeToken',
   'restoreView',
-] satisfies (keyof LeaderServiceServer)[];
+] satisfies (keyof typeof LeaderServiceService)[];
 const AGAIN_MS = 5;
 /** The change is stored, so a server that lags for longer must not make the command time out. */
 const MOST_MS = 2000;

@@ -1,8 +1,8 @@
 import { Buffer, isUtf8 } from 'node:buffer';
 
-import { type ServiceDefinition, type ServiceError, status } from '@grpc/grpc-js';
-
 import type { View } from '../core/view/view.js';
+import { STATUS } from '../transport/grpc/call-error.js';
+import type { ServiceDefinition, ServiceError } from '../transport/grpc/handlers.js';
 import { type Handler, senderOf } from '../transport/grpc/method.js';
 import { type AuditLog, originOf, outcomeOf } from '../transport/security/audit-log.js';
 
@@ -43,7 +43,7 @@ function recorded(method: string, handle: Handler, log: AuditLog, view: NewestVi
     const before = view()?.epoch ?? 0;
     const record = (error: Partial<ServiceError> | null, value?: unknown): void => {
       // The call did not begin, and servers repeat it until the view leader is ready.
-      if (error?.code === status.UNAVAILABLE) return;
+      if (error?.code === STATUS.UNAVAILABLE) return;
       const { epoch } = (value ?? {}) as { readonly epoch?: number };
       if (error !== null) {
         const reason = JSON.stringify(error.details ?? '');

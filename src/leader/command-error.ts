@@ -1,7 +1,7 @@
-import { type ServiceError, status } from '@grpc/grpc-js';
-
 import { cannot, type OperatorRefusal } from '../core/view-leader/operator-refusal.js';
 import { preconditionError, refusalError, standbyError } from '../transport/grpc-errors.js';
+import { STATUS } from '../transport/grpc/call-error.js';
+import type { ServiceError } from '../transport/grpc/handlers.js';
 
 /** The answer to a command whose epoch may have been stored, or may still be. */
 export const UNKNOWN_OUTCOME = cannot(
@@ -18,5 +18,5 @@ export const DEPOSED = cannot('STANDBY', 'this view leader is a standby');
 export function commandError(refusal: OperatorRefusal): Partial<ServiceError> {
   if (refusal === DEPOSED) return standbyError('');
   if (refusal !== UNKNOWN_OUTCOME) return preconditionError(refusal.code, refusal.message);
-  return refusalError(status.UNKNOWN, refusal.code, refusal.message);
+  return refusalError(STATUS.UNKNOWN, refusal.code, refusal.message);
 }

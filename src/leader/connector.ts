@@ -1,12 +1,10 @@
 import { Buffer } from 'node:buffer';
 
-import { status } from '@grpc/grpc-js';
-
 import type { Ordinal } from '../core/common/ids.js';
 import type { ConnectFailure } from '../core/view-leader/outbox.js';
 import { ClientCall } from '../transport/grpc/client-call.js';
 import type { Ended } from '../transport/grpc/method.js';
-import { reasonOf } from '../transport/grpc/call-error.js';
+import { reasonOf, STATUS } from '../transport/grpc/call-error.js';
 import { PEER_PATIENCE } from '../transport/limits.js';
 import { SEND } from '../transport/methods.js';
 import type { Credentials } from '../transport/security/credentials.js';
@@ -59,9 +57,9 @@ export class Connector {
       call.end();
     });
     call.once('closed', ({ code, details }: Ended) => {
-      if (code === status.OK) end('');
+      if (code === STATUS.OK) end('');
       // The server has registered, but has not received its membership yet: no result.
-      else if (code === status.ABORTED) end(null);
+      else if (code === STATUS.ABORTED) end(null);
       else end(reasonOf(details));
     });
   }

@@ -1,13 +1,13 @@
 import type { Buffer } from 'node:buffer';
 
-import { type sendUnaryData, status } from '@grpc/grpc-js';
-
 import type { ErrorCode } from '../runtime/error-code.js';
 import { Code } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { Resource, Shares } from '../core/common/shares.js';
 import { isUp } from '../core/view/view.js';
+import { STATUS } from '../transport/grpc/call-error.js';
 import { ClientCall } from '../transport/grpc/client-call.js';
+import type { Done } from '../transport/grpc/handlers.js';
 import type { Ended } from '../transport/grpc/method.js';
 import { refusalError, serviceError } from '../transport/grpc-errors.js';
 import { NO_MEMORY, STREAM_LIMITS } from '../transport/limits.js';
@@ -59,7 +59,7 @@ export function serverRelay(gate: RecoveryGate, credentials: Credentials, open: 
         return new ClientCall(address, path, PATIENCE, credentials, view.clusterId, fields);
       });
     },
-    getWholeView: (_: unknown, done: sendUnaryData<GetServerViewResponse>) => {
+    getWholeView: (_: unknown, done: Done<GetServerViewResponse>) => {
       const { driver, obstacle } = gate;
       if (driver !== null && obstacle === '') done(null, { view: viewToWire(driver.view) });
       else done(serviceError(Code.Unavailable, obstacle || 'this view leader is a standby'));
@@ -111,11 +111,11 @@ class RelayedStream {
     });
     server.on('data', (frame: Buffer) => this.toClient(frame));
     server.once('closed', ({ code, details, refusal = '' }: Ended) => {
-      const isOfClient = code === status.UNAUTHENTICATED && refusal !== '';
+      const isOfClient = code === STATUS.UNAUTHENTICATED && refusal !== '';
       if (!isOpen && !isOfClient) this.connect(next, details);
       else if (refusal !== '')
         call.emit('error', refusalError(code, refusal as ErrorCode, details) as Ended);
-      else if (code !== status.OK) call.emit('error', { code, details });
+      else if (code !== STATUS.OK) call.emit('error', { code, details });
       else {
         this.stop();
         call.end();

@@ -1,13 +1,5 @@
 import type { EventEmitter } from 'node:events';
 
-import {
-  type sendUnaryData,
-  type ServerDuplexStream,
-  type ServerUnaryCall,
-  type ServiceError,
-  status,
-} from '@grpc/grpc-js';
-
 import { checkAdvertised } from '../transport/address.js';
 import { refusalOf } from '../transport/checked.js';
 import {
@@ -18,6 +10,14 @@ import {
   unavailableError,
 } from '../transport/grpc-errors.js';
 import { KvsError } from '../runtime/kvs-error.js';
+import { STATUS } from '../transport/grpc/call-error.js';
+import type {
+  Done,
+  Handlers,
+  ServerCall,
+  ServerStream,
+  ServiceError,
+} from '../transport/grpc/handlers.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { StreamCall } from '../transport/grpc/stream-call.js';
 import { UnaryCall } from '../transport/grpc/unary-call.js';
@@ -44,7 +44,6 @@ import {
   LeaderServiceService,
   type HeartbeatRequest,
   type HeartbeatResponse,
-  type LeaderServiceServer,
   type RegisterRequest,
   type RegisterResponse,
   type RemoveServerRequest,
@@ -61,7 +60,6 @@ import { statusFor, statusToWire } from './status.js';
 import { userService } from './user-service.js';
 import { encodeShown, shownToWire, VIEW_WATCHES } from './watches.js';
 import type { WhenReady } from './when-ready.js';
-import { getOrAdd } from '../core/common/get-or-add.js';
 
 /** The view leader's gRPC service. */
 export function leaderService(
@@ -69,7 +67,7 @@ export function leaderService(
   heartbeatIntervalMs: number,
   watches = new Shares(VIEW_WATCHES),
   roles: Roles = ALONE,
-): LeaderServiceServer {
+): Handlers<typeof LeaderServiceService> {
   /** Refuses the call and returns true if this process is a standby. */
   const standsBy = (refuse: (error: Partial<ServiceError>) => void): boolean => {
     const { role, active, store } = roles.list();
@@ -285,8 +283,8 @@ function endWithTenure(call: EventEmitter, driver: LeaderDriver): void {
 
 async function remove(
   driver: LeaderDriver,
-  call: ServerUnaryCall<RemoveServerRequest, RemoveServerResponse>,
-  done: sendUnaryData<RemoveServerResponse>,
+  call: ServerCall<RemoveServerRequest>,
+  done: Done<RemoveServerResponse>,
 ): Promise<void> {
   const { id, dryRun } = call.request;
   const removal = await removeWhenKnown(driver, call);
@@ -319,9 +317,9 @@ async function remove(
 
 async function register(
   gate: RecoveryGate,
-  call: Pick<ServerUnaryCall<RegisterRequest, RegisterResponse>, 'request' | 'getDeadline'>,
+  call: Pick<ServerCall<RegisterRequest>, 'request' | 'getDeadline'>,
   heartbeatIntervalMs: number,
-  done: sendUnaryData<RegisterResponse>,
+  done: Done<RegisterResponse>,
 ): Promise<void> {
   const { request } = call;
   const { driver } = gate;
@@ -352,7 +350,7 @@ async function register(
   const { role, name, isOver } = senderOf(call);
   // The checks above have waited.
   if (isOver()) {
-    done(refusalError(status.UNAUTHENTICATED, 'UNAUTHENTICATED', IS_OVER));
+    done(refusalError(STATUS.UNAUTHENTICATED, 'UNAUTHENTICATED', IS_OVER));
     return;
   }
   const certificate = role === Role.Trusted ? null : name;
@@ -383,7 +381,7 @@ async function register(
 
 /** Handles a heartbeat stream. It belongs to the server that its first heartbeat names. */
 function serveHeartbeats(
-  call: ServerDuplexStream<HeartbeatRequest, HeartbeatResponse>,
+  call: ServerStream<HeartbeatRequest, HeartbeatResponse>,
   driver: LeaderDriver,
 ): void {
   let server = 0;
@@ -444,7 +442,7 @@ export const LEADER_SERVICE: typeof LeaderServiceService = {
 };
 
 function updateToWire(update: ViewUpdate): HeartbeatResponse {
-  return getOrAdd(told, update, () => ({
+  return told.getOrInsertComputed(update, () => ({
     message: { $case: 'update', value: viewUpdateToWire(update) },
   }));
 }

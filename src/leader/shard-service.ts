@@ -1,5 +1,3 @@
-import type { sendUnaryData } from '@grpc/grpc-js';
-
 import { shardOfBucket } from '../core/view/copies.js';
 import { MemberState, type View } from '../core/view/view.js';
 import type { MemberStatus } from '../core/view-leader/status/status.js';
@@ -8,9 +6,10 @@ import type { PreviewAnswer } from '../core/view-leader/rebalance/preview.js';
 import { shardMembers } from '../core/view-leader/rebalance/shard-assignment.js';
 import type { ShardAnswer, ShardCommands } from '../core/view-leader/commands/shard-commands.js';
 import { preconditionError } from '../transport/grpc-errors.js';
+import type { Done, Handlers } from '../transport/grpc/handlers.js';
 import { memberToWire } from '../wire/convert-view.js';
 import type {
-  LeaderServiceServer,
+  LeaderServiceService,
   ListShardsResponse,
   PreviewPlacementResponse,
 } from '../wire/gen/kvs/v1/leader.js';
@@ -21,7 +20,10 @@ import type { WhenReady } from './when-ready.js';
 /** The shard operations of the view leader's service. */
 export function shardService(
   whenReady: WhenReady,
-): Pick<LeaderServiceServer, 'listShards' | 'addShardMember' | 'reshard' | 'removeShard'> {
+): Pick<
+  Handlers<typeof LeaderServiceService>,
+  'listShards' | 'addShardMember' | 'reshard' | 'removeShard'
+> {
   return {
     listShards: whenReady((driver, _call, done) => {
       const { policy } = driver.view.parameters;
@@ -57,7 +59,7 @@ export function shardService(
 /** Answers with a preview, or with the reason why there is none. */
 export function answerPreview<Response>(
   answer: PreviewAnswer,
-  done: sendUnaryData<Response>,
+  done: Done<Response>,
   responseWith: (preview: PreviewPlacementResponse) => Response,
 ): void {
   if (!answer.ok) {
@@ -98,7 +100,7 @@ export function shardsOf(
 
 async function change(
   driver: LeaderDriver,
-  done: sendUnaryData<{ epoch: number; preview: undefined }>,
+  done: Done<{ epoch: number; preview: undefined }>,
   command: (shards: ShardCommands) => ShardAnswer,
 ): Promise<void> {
   const answer = await driver.shards(command);

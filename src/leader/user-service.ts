@@ -3,12 +3,13 @@ import type { ClusterSettings } from '../core/view-leader/commands/cluster-setti
 import { unchanged } from '../core/view-leader/operator-refusal.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/commands/user-commands.js';
 import type { View } from '../core/view/view.js';
+import type { Handlers } from '../transport/grpc/handlers.js';
 import { fromBinary, toBinary } from '../wire/binary.js';
 import { userFromWire } from '../wire/convert-view.js';
 import type {
   GrantAccessRequest,
   GrantedScope,
-  LeaderServiceServer,
+  LeaderServiceService,
   UserAccess,
 } from '../wire/gen/kvs/v1/leader.js';
 import { commandError } from './command-error.js';
@@ -25,7 +26,7 @@ const VERSIONS_AHEAD = unchanged(
 export function userService(
   whenReady: WhenReady,
 ): Pick<
-  LeaderServiceServer,
+  Handlers<typeof LeaderServiceService>,
   | 'grantAccess'
   | 'revokeAccess'
   | 'bindUser'

@@ -6,7 +6,6 @@ import type { View, ViewDelta } from '../core/view/view.js';
 import { deltaFor, needsView, viewFor } from '../core/view/visibility.js';
 import { viewUpdateToWire } from '../wire/convert-view.js';
 import { LeaderServiceService, type WatchViewResponse } from '../wire/gen/kvs/v1/leader.js';
-import { getOrAdd } from '../core/common/get-or-add.js';
 
 /** Each process that uses the library has one. */
 export const VIEW_WATCHES: Resource = { name: 'watches of the view', bound: 65_536, share: 1 / 16 };
@@ -42,7 +41,7 @@ export function shownToWire(
 
 /** Encodes a response of `shownToWire`. */
 export function encodeShown(response: WatchViewResponse): Buffer {
-  return getOrAdd(encoded, response, () =>
+  return encoded.getOrInsertComputed(response, () =>
     LeaderServiceService.watchView.responseSerialize(response),
   );
 }

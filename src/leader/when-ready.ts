@@ -1,12 +1,11 @@
-import type { handleUnaryCall, sendUnaryData, ServerUnaryCall } from '@grpc/grpc-js';
-
 import type { LeaderDriver } from './driver.js';
+import type { Done, ServerCall, UnaryHandler } from '../transport/grpc/handlers.js';
 
 /** Wraps a handler, so that its calls are refused unless the view leader is active and ready. */
 export type WhenReady = <Request, Response>(
   handle: (
     driver: LeaderDriver,
-    call: ServerUnaryCall<Request, Response>,
-    done: sendUnaryData<Response>,
+    call: ServerCall<Request>,
+    done: Done<Response>,
   ) => void | Promise<void>,
-) => handleUnaryCall<Request, Response>;
+) => UnaryHandler<Request, Response>;

@@ -163,9 +163,9 @@ export async function silentIn(
 const COLORS = { good: 'green', warning: 'yellow', critical: 'red' } as const;
 const NOTHING_SERVED = { view: NO_VIEW, readable: 0, writable: 0 };
 
-function withColors({ colors }: Output, findings: Observed, text: string): string {
-  const color = colors[COLORS[healthOf(findings).level]];
-  return text.replace(/(?<=^health +)\S.*/m, (health) => color(health));
+function withColors(output: Output, findings: Observed, text: string): string {
+  const color = COLORS[healthOf(findings).level];
+  return text.replace(/(?<=^health +)\S.*/m, (health) => output.colored(color, health));
 }
 
 function screen(session: Session, findings: Observed): string {

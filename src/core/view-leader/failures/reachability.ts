@@ -2,7 +2,6 @@ import { howToReach } from '../../reports/problem-texts.js';
 import type { Problem } from '../../reports/problem.js';
 import { BrokenLinks } from './broken-links.js';
 import type { NextView } from '../next-view.js';
-import { getOrAdd } from '../../common/get-or-add.js';
 import { NOBODY, type Ordinal } from '../../common/ids.js';
 import type { HeartbeatDelays } from './heartbeat-delays.js';
 import {
@@ -324,7 +323,7 @@ export class Reachability {
     for (const { replicas, target } of draft.rows()) {
       const [primary = NOBODY] = replicas;
       for (const other of [...replicas, ...target]) {
-        getOrAdd(peers, other, () => new Set()).add(primary);
+        peers.getOrInsertComputed(other, () => new Set()).add(primary);
         peers.get(primary)!.add(other);
       }
     }

@@ -1,5 +1,4 @@
 import type { Shortage } from '../../reports/problem.js';
-import { getOrAdd } from '../../common/get-or-add.js';
 import type { BucketId, Ordinal } from '../../common/ids.js';
 import { fit, type Fitted, type FreeSpace, type Shortfall } from '../../placement/fit.js';
 import type { PlacementTable } from '../../placement/placement.js';
@@ -125,7 +124,7 @@ export class DiskBudget {
       bytesOf: (bucket) => census.get(bucket)?.bytes ?? meanBytes,
       spaceOf: (server) => {
         const volume = volumes.get(server);
-        return getOrAdd(spaces, volume, () => {
+        return spaces.getOrInsertComputed(volume, () => {
           return { bytes: volume ? volume.limitBytes - volume.usedBytes : Infinity };
         });
       },
@@ -177,7 +176,7 @@ export class DiskBudget {
       if (disk === null || !isExpected(this.draft.member(server))) continue;
       // The figures of a server that is down are old, and its files are no longer free for others.
       const name = this.draft.isUp(server) ? disk.fileSystem : `server ${server}`;
-      getOrAdd(groups, name, () => new Map()).set(server, disk);
+      groups.getOrInsertComputed(name, () => new Map()).set(server, disk);
     }
     return Array.from(groups.values());
   }

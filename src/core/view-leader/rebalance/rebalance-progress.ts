@@ -11,7 +11,6 @@ import {
   onlyMoves,
   type ViewChange,
 } from '../../view/view.js';
-import { getOrAdd } from '../../common/get-or-add.js';
 
 /** Records that one server has sent and received, since this process counts. */
 export interface HandedOver {
@@ -132,7 +131,7 @@ export class RebalanceProgress {
 
   /** Records that `server` has sent and taken in this change, as far as this process saw it. */
   of(server: Ordinal): HandedOver {
-    return getOrAdd(this.handedOver, server, () => ({
+    return this.handedOver.getOrInsertComputed(server, () => ({
       recordsSent: 0,
       bytesSent: 0,
       recordsTaken: 0,
