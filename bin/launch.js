@@ -22,7 +22,7 @@ module.exports = async function launch(name) {
   const looksInside = process.execArgv.some((option) => /^--(cpu-prof|import)/.test(option));
   const script = name === 'client' || name === 'backup' ? 'client' : 'daemons';
   // The package has only the scripts.
-  const path = [...(looksInside ? [`cli/${name}-main.js`] : []), `programs/${script}.cjs`]
+  const path = [...(looksInside ? [`cli/${script}/${name}-main.js`] : []), `programs/${script}.cjs`]
     .map((file) => join(__dirname, '../dist', file))
     .find(existsSync);
   if (path === undefined) return fail('not built yet; run: make build');

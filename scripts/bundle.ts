@@ -82,10 +82,10 @@ function writeLauncher(program: string, script: string): Promise<string> {
 
 await mkdir(outdir, { recursive: true });
 const written = await Promise.all([
-  writeScript('client', { client: 'cli', backup: 'cli' }),
+  writeScript('client', { client: 'cli/client', backup: 'cli/client' }),
   writeScript('daemons', {
-    server: 'cli',
-    viewleader: 'cli',
+    server: 'cli/daemons',
+    viewleader: 'cli/daemons',
     store: 'embedded',
     engine: 'embedded',
   }),

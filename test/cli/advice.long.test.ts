@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url';
 
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
-import { addCommands, processSurroundings } from '../../src/cli/client-main.js';
+import { addCommands, processSurroundings } from '../../src/cli/client/client-main.js';
 import { makeProgram } from '../../src/cli/options.js';
 import { wordsOf } from '../../src/cli/shell/words.js';
 import { childOf } from '../../src/cli/usage.js';

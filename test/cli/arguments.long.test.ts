@@ -2,8 +2,8 @@
 import { Command } from 'commander';
 import { describe, expect, test } from '@jest/globals';
 
-import { addCommands } from '../../src/cli/client-main.js';
-import type { Surroundings } from '../../src/cli/session.js';
+import { addCommands } from '../../src/cli/client/client-main.js';
+import type { Surroundings } from '../../src/cli/client/session.js';
 import { printable } from '../../src/cli/output.js';
 import { kvsClient, WRITTEN } from './support.js';
 

@@ -8,7 +8,7 @@ import { PassThrough } from 'node:stream';
 
 import { expect, jest, test } from '@jest/globals';
 
-import { warningLines } from '../../src/cli/advice.js';
+import { warningLines } from '../../src/cli/client/advice.js';
 import { CommandError } from '../../src/cli/exit-code.js';
 import { Output } from '../../src/cli/output.js';
 import { shellLine } from '../../src/core/common/advice.js';

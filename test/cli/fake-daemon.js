@@ -1,5 +1,5 @@
 // A daemon that does what its mode says, on the real daemon code: node fake-daemon.js MODE [option]…
-import { daemonProgram, runDaemon } from '../../dist/cli/daemon.js';
+import { daemonProgram, runDaemon } from '../../dist/cli/daemons/daemon.js';
 import { CommandError } from '../../dist/cli/exit-code.js';
 import { assert } from '../../dist/core/common/assert.js';
 

@@ -2,7 +2,7 @@
 import { CommanderError } from 'commander';
 import { afterEach, expect, test } from '@jest/globals';
 
-import { daemonProgram } from '../../src/cli/daemon.js';
+import { daemonProgram } from '../../src/cli/daemons/daemon.js';
 import { unknownName } from '../../src/cli/unknown-names.js';
 import { KvsError } from '../../src/runtime/kvs-error.js';
 import { scanning } from '../client/scanning.js';

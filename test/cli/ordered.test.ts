@@ -3,7 +3,7 @@ import { describe, expect, jest, test } from '@jest/globals';
 
 import type { KvsClient, Lock, OrderedNamespace } from '../../src/client/index.js';
 import { ended } from '../../src/client/ordered/lease.js';
-import type { Surroundings } from '../../src/cli/session.js';
+import type { Surroundings } from '../../src/cli/client/session.js';
 import { USUAL_HISTORY } from '../../src/core/view/namespace.js';
 import type { View } from '../../src/core/view/view.js';
 import { type Fakes, kvsClient, ORIGIN, type Told } from './support.js';

@@ -1,7 +1,7 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 
 import type { Terminal } from '../../src/cli/output.js';
-import { Progress } from '../../src/cli/progress.js';
+import { Progress } from '../../src/cli/client/progress.js';
 
 afterEach(() => void jest.restoreAllMocks());
 

@@ -7,8 +7,8 @@ import process from 'node:process';
 
 import { expect, test } from '@jest/globals';
 
-import { MARK, Watchdog } from '../../src/cli/process-tree.js';
-import { runProgram } from '../../src/cli/run-program.js';
+import { MARK, Watchdog } from '../../src/cli/client/process-tree.js';
+import { runProgram } from '../../src/cli/client/run-program.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { temporaryDirectory } from '../storage/support.js';
 

@@ -6,9 +6,9 @@ import process from 'node:process';
 
 import { afterAll, expect, test } from '@jest/globals';
 
-import { daemonProgram } from '../../src/cli/daemon.js';
-import { recordLaunch } from '../../src/cli/launch.js';
-import { addLocationOptions } from '../../src/cli/location.js';
+import { daemonProgram } from '../../src/cli/daemons/daemon.js';
+import { recordLaunch } from '../../src/cli/daemons/launch.js';
+import { addLocationOptions } from '../../src/cli/daemons/location.js';
 import { setting } from '../../src/cli/options.js';
 import { readSettings } from '../../src/cli/setting-sources.js';
 

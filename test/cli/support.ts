@@ -1,8 +1,8 @@
 import { PassThrough, Readable } from 'node:stream';
 import { text as textOf } from 'node:stream/consumers';
 
-import { run } from '../../src/cli/client-main.js';
-import type { Surroundings, Target } from '../../src/cli/session.js';
+import { run } from '../../src/cli/client/client-main.js';
+import type { Surroundings, Target } from '../../src/cli/client/session.js';
 import { withoutClose } from '../../src/cli/shell/line-surroundings.js';
 import type { KvsClient } from '../../src/client/index.js';
 import { FAKE_INTERNALS, PARTS } from '../../src/client/internal.js';

@@ -5,7 +5,7 @@ import { promisify } from 'node:util';
 import { expect, test } from '@jest/globals';
 import type { Command } from 'commander';
 
-import { addCommands, processSurroundings } from '../../src/cli/client-main.js';
+import { addCommands, processSurroundings } from '../../src/cli/client/client-main.js';
 import { makeProgram } from '../../src/cli/options.js';
 import { unknownVariables } from '../../src/cli/unknown-variables.js';
 

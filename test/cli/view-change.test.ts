@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 
-import { changeFields, changeLine } from '../../src/cli/view-change.js';
+import { changeFields, changeLine } from '../../src/cli/client/view-change.js';
 import { ViewChangeStatus } from '../../src/wire/gen/kvs/v1/leader.js';
 
 test.each([0, 4])('the check before a release shows its progress after %i copies', (replicas) => {

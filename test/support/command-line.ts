@@ -13,7 +13,7 @@ export async function runClient(
   args: readonly string[],
   input: string | Uint8Array = '',
 ): Promise<Ran> {
-  const { processSurroundings, run } = await import('../../src/cli/client-main.js');
+  const { processSurroundings, run } = await import('../../src/cli/client/client-main.js');
   const [stdout, stderr] = [new PassThrough(), new PassThrough()];
   const [out, errors] = [buffer(stdout), text(stderr)];
   const stdin = Readable.from([Buffer.from(input)], { objectMode: false });

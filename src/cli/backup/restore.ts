@@ -19,7 +19,7 @@ import type { BackupBlock, BackupHistory, BackupVersion } from '../../wire/gen/k
 import { CommandError, Exit } from '../exit-code.js';
 import { NewKeys } from '../files/new-keys.js';
 import { WritePool } from '../files/write-pool.js';
-import { keysIn } from '../keys.js';
+import { keysIn } from '../client/keys.js';
 import { plural } from '../output.js';
 import type { BackupCallbacks } from './backup.js';
 import { badBackup, blocksOf } from './blocks.js';

@@ -15,8 +15,8 @@ import { folderAt, sinkAt, sourceAt, type TargetContext } from '../backup/target
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { wholeNumber } from '../options.js';
 import { count, plural, size } from '../output.js';
-import { clearProgress, Progress } from '../progress.js';
-import type { Session } from '../session.js';
+import { clearProgress, Progress } from '../client/progress.js';
+import type { Session } from '../client/session.js';
 
 const SOURCE = 'a file, s3://BUCKET/KEY, - for standard input, or a folder for its newest backup';
 /** Paths that mean `-`. As named pipes they would get the result line after the backup. */

@@ -7,7 +7,7 @@ import type { ReflectedProcess } from '../call/reflected-process.js';
 import { MemberState } from '../../core/view/view.js';
 import type { GrpcJsChannel } from '../../transport/grpc/grpc-js-channel.js';
 import type { Credentials } from '../../transport/security/credentials.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 import { CommandError } from '../exit-code.js';
 
 /** Longest search for the active view leader. */

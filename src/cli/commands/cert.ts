@@ -1,6 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 import type { CertificateFile, IssueOptions } from '../files/certs-directory.js';
 import { parseDuration } from '../options.js';
 import { plural } from '../output.js';

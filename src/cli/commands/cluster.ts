@@ -17,7 +17,7 @@ import type { GetStatusResponse, MemberStatus } from '../../wire/gen/kvs/v1/lead
 import { addChangeCommand } from './view-change.js';
 import { leaderProblemIn, showStatus, silentIn } from './status.js';
 import { bytesField, type Output, plural, size } from '../output.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 
 /** Adds `status`, `members`, `view` and `locate`. */
 export function addClusterCommands(program: Command, session: Session): void {

@@ -8,10 +8,10 @@ import { keyIn } from '../../core/view/namespace.js';
 import { withKeys } from './namespaces.js';
 import { CommandError, Exit, type Failure, failureOf } from '../exit-code.js';
 import { atRevision, clear, keysOnlyOption, limitOption, scan } from './keys.js';
-import { refuseUnlessOrdered } from '../keys.js';
+import { refuseUnlessOrdered } from '../client/keys.js';
 import { gather, parseAmount, parseDuration, parseLeaseId, parseVersion } from '../options.js';
 import { bytesField, printable, recordLine, secondsText } from '../output.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 
 interface GetOptions extends InSession {
   readonly confirm?: boolean;

@@ -5,8 +5,8 @@ import { etcdOptionsOf } from '../etcd/credentials.js';
 import type { EtcdImport } from '../etcd/import.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { count, plural, size } from '../output.js';
-import { Progress } from '../progress.js';
-import type { Session } from '../session.js';
+import { Progress } from '../client/progress.js';
+import type { Session } from '../client/session.js';
 
 const ETCD_PORT = 2379;
 const ENDPOINT = /^(?:(https?):\/\/)?([\w.:[\]-]+)\/?$/;

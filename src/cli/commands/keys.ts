@@ -3,14 +3,14 @@ import { Option } from 'commander';
 
 import type { Bytes, KvsError } from '../../client/index.js';
 import { CURSOR } from '../../client/scan/position.js';
-import { completionScript, shellOf } from '../completion.js';
+import { completionScript, shellOf } from '../client/completion.js';
 import { CommandError, Exit } from '../exit-code.js';
-import { rangeOf, type RangeOptions } from '../key-range.js';
+import { rangeOf, type RangeOptions } from '../client/key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
-import { refuseUnlessOrdered } from '../keys.js';
+import { refuseUnlessOrdered } from '../client/keys.js';
 import { bytesField, durationText, plural, printable, recordLine, secondsText } from '../output.js';
 import type { DetailedEntry } from '../../client/internal.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 
 interface ScanCommandOptions extends RangeOptions {
   readonly limit?: number;

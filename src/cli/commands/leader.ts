@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { machinesOf } from '../../client/health.js';
 import { isLive } from '../../transport/discovery/liveness.js';
 import type { ViewLeaderStatus, ViewStoreStatus } from '../../wire/gen/kvs/v1/leader.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 import { Exit } from '../exit-code.js';
 
 /** Adds `leader`, which shows the view leaders. */

@@ -10,9 +10,9 @@ import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { checkWritable, writeFiles } from '../files/whole-files.js';
 import { replicasOf } from '../../core/view/copies.js';
 import { parseDuration, parseSize, wholeNumber } from '../options.js';
-import { type Keys, keysIn } from '../keys.js';
+import { type Keys, keysIn } from '../client/keys.js';
 import { durationText, plural, size } from '../output.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 
 interface CreateOptions {
   readonly kind: NamespaceKind;

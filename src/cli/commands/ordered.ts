@@ -16,12 +16,12 @@ import { queuesIn } from '../../client/ordered/lock-queues.js';
 import { LOCK_SPACE } from '../../client/ordered/lock-space.js';
 import { internals, type DetailedEntry } from '../../client/internal.js';
 import { namespaceNamed } from '../../core/view/namespace.js';
-import type { Keys } from '../keys.js';
+import type { Keys } from '../client/keys.js';
 import { hasEnded } from '../../core/common/ordered.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { parseDuration, parseLeaseId, wholeNumber } from '../options.js';
-import { unlessEnded } from '../run-program.js';
+import { unlessEnded } from '../client/run-program.js';
 import { bytesField, count, durationText, printable } from '../output.js';
 
 const parsePositive = wholeNumber(1, Number.MAX_SAFE_INTEGER);

@@ -10,8 +10,8 @@ import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { failureOf } from '../exit-code.js';
 import { wholeNumber } from '../options.js';
 import { plural } from '../output.js';
-import type { Session } from '../session.js';
-import { changeLine, follow, movedFields, movedLine } from '../view-change.js';
+import type { Session } from '../client/session.js';
+import { changeLine, follow, movedFields, movedLine } from '../client/view-change.js';
 
 const RETRY_MS = 200;
 

@@ -15,13 +15,13 @@ import type {
   ViewChangeStatus,
 } from '../../wire/gen/kvs/v1/leader.js';
 import { addWaitCommand } from './rebalance-wait.js';
-import { warningLines } from '../advice.js';
+import { warningLines } from '../client/advice.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { gather, wholeNumber } from '../options.js';
 import { count, type Output, plural, size } from '../output.js';
-import { serverIds } from '../server-ids.js';
-import type { Session } from '../session.js';
-import { bar, changeLine, isOver, movedFields, movedLine, presentOf } from '../view-change.js';
+import { serverIds } from '../client/server-ids.js';
+import type { Session } from '../client/session.js';
+import { bar, changeLine, isOver, movedFields, movedLine, presentOf } from '../client/view-change.js';
 import { isReporting } from '../../client/health.js';
 import { internals } from '../../client/internal.js';
 import type { Preview } from '../../client/index.js';

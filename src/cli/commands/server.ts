@@ -9,9 +9,9 @@ import { isDrained, isDraining, type View } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { count, plural } from '../output.js';
-import { idsIn, type NamedServer, numbersIn, serverIds, serverNamed } from '../server-ids.js';
-import type { Session } from '../session.js';
-import { follow, takenBack } from '../view-change.js';
+import { idsIn, type NamedServer, numbersIn, serverIds, serverNamed } from '../client/server-ids.js';
+import type { Session } from '../client/session.js';
+import { follow, takenBack } from '../client/view-change.js';
 
 /** A link to a server that has just started is in the heartbeats after this time, ms. */
 const LINK_REPORT_MS = 1000;

@@ -10,7 +10,7 @@ import { showPreview } from './rebalance.js';
 import { CommandError } from '../exit-code.js';
 import { parseSize, parseSlowAfter, wholeNumber } from '../options.js';
 import { size } from '../output.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 import { internals } from '../../client/internal.js';
 
 const parseReplicas = wholeNumber(1, LIMITS.replicas);

@@ -6,8 +6,8 @@ import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { wholeNumber } from '../options.js';
 import { count, countText, plural } from '../output.js';
-import { serverNamed } from '../server-ids.js';
-import type { Session } from '../session.js';
+import { serverNamed } from '../client/server-ids.js';
+import type { Session } from '../client/session.js';
 
 /** Adds `shards`, for clusters with that placement policy. */
 export function addShardCommands(program: Command, session: Session): void {

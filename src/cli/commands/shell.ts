@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 
-import type { Session, Surroundings } from '../session.js';
+import type { Session, Surroundings } from '../client/session.js';
 
 const HELP = `
 Each line is a command without "kvs-client", with quotes as in a POSIX shell. Global options given

@@ -21,11 +21,11 @@ import type { Trial } from '../../client/trial.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import { MemberState, NO_VIEW, type View } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
-import { warningLines } from '../advice.js';
+import { warningLines } from '../client/advice.js';
 import { Exit, failureOf } from '../exit-code.js';
 import { agoText, count, countText, type Output, plural } from '../output.js';
-import type { Session } from '../session.js';
-import { changeFields, changeLine, presentOf } from '../view-change.js';
+import type { Session } from '../client/session.js';
+import { changeFields, changeLine, presentOf } from '../client/view-change.js';
 import { leaderFields, storeFields, storeLine } from './leader.js';
 import { upgradeFields, upgradeLine } from './upgrade.js';
 

@@ -5,11 +5,11 @@ import type { Command } from 'commander';
 import type { Action, Bytes } from '../../client/index.js';
 import type { DetailedEntry } from '../../client/internal.js';
 import { LIMITS } from '../../core/common/limits.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { gather } from '../options.js';
 import { bytesField, printable } from '../output.js';
-import { actionIn, conditionIn } from '../transaction-text.js';
+import { actionIn, conditionIn } from '../client/transaction-text.js';
 
 /** The parts of a transaction as text. */
 interface Lines {

@@ -4,7 +4,7 @@ import { memberStateOf } from '../../client/health.js';
 import { internals } from '../../client/internal.js';
 import type { Build } from '../../core/common/build.js';
 import type { GetStatusResponse, UpgradeStatus } from '../../wire/gen/kvs/v1/leader.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 import { leaderFields } from './leader.js';
 
 /** Adds `upgrade`, which shows and finalizes an upgrade. */

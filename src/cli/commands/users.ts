@@ -10,7 +10,7 @@ import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { checkWritable, refuseExisting, writeFiles } from '../files/whole-files.js';
 import { parseDuration } from '../options.js';
 import { bytesField, printable } from '../output.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 
 interface CreateOptions {
   /** In ms. */

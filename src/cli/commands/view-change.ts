@@ -5,9 +5,9 @@ import type { ViewChangeStatus } from '../../wire/gen/kvs/v1/leader.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { plural } from '../output.js';
-import { idsIn } from '../server-ids.js';
-import type { Session } from '../session.js';
-import { changeLine, follow, movedFields, movedLine, takenBack } from '../view-change.js';
+import { idsIn } from '../client/server-ids.js';
+import type { Session } from '../client/session.js';
+import { changeLine, follow, movedFields, movedLine, takenBack } from '../client/view-change.js';
 
 interface ChangeOptions {
   readonly servers: string;

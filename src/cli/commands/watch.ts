@@ -5,12 +5,12 @@ import { type Command, Option } from 'commander';
 import type { AfterRevision, KvsError, Range, WatchOptions as Wanted } from '../../client/index.js';
 import type { DetailedEvent } from '../../client/internal.js';
 import { shellLine } from '../../core/common/advice.js';
-import type { Session } from '../session.js';
+import type { Session } from '../client/session.js';
 import { CommandError, Exit } from '../exit-code.js';
-import { rangeOf } from '../key-range.js';
+import { rangeOf } from '../client/key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
 import { bytesField, printable, recordLine } from '../output.js';
-import { unlessEnded } from '../run-program.js';
+import { unlessEnded } from '../client/run-program.js';
 
 /** Reports of the servers in each interval of `--progress`, so that a line is not much late. */
 const REPORTS = 4;

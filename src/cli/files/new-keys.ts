@@ -6,7 +6,7 @@ import { LIMITS } from '../../core/common/limits.js';
 import { logFor } from '../../core/view/log-layout.js';
 import { keyIn, Mode } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
-import type { Keys } from '../keys.js';
+import type { Keys } from '../client/keys.js';
 
 /** A larger record gains nothing from a batch, bytes. */
 const RECORD_BYTES = 1024;

@@ -2,10 +2,10 @@ import process from 'node:process';
 import { Readable, Writable } from 'node:stream';
 
 import type { KvsClient } from '../../client/index.js';
-import type { Surroundings, Target } from '../session.js';
+import type { Surroundings, Target } from '../client/session.js';
 import { CommandError } from '../exit-code.js';
 import type { Terminal } from '../output.js';
-import { unlessEnded } from '../run-program.js';
+import { unlessEnded } from '../client/run-program.js';
 
 const LINE_END = 10;
 

@@ -3,10 +3,10 @@ import type { Readable } from 'node:stream';
 
 import type { Command } from 'commander';
 
-import type { Session, Surroundings } from '../session.js';
+import type { Session, Surroundings } from '../client/session.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { linesOf } from '../files/import-file.js';
-import { keysIn } from '../keys.js';
+import { keysIn } from '../client/keys.js';
 import { escapeLine } from '../../runtime/escapes.js';
 import { complete, type Completions } from './completer.js';
 import { History, HISTORY_LINES, historyFile } from './history.js';

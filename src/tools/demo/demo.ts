@@ -6,12 +6,12 @@ import type { KvsClient } from '../../client/index.js';
 import { MemberState, type View } from '../../core/view/view.js';
 import { internals } from '../../client/internal.js';
 import type { GetStatusResponse, MemberStatus } from '../../wire/gen/kvs/v1/leader.js';
-import { changeLine } from '../../cli/view-change.js';
+import { changeLine } from '../../cli/client/view-change.js';
 import { checkExport, checkGets, checkSome, expectedRecords, type Records } from './data.js';
 import { type Daemon, type LocalCluster, waitFor } from '../harness/local-cluster.js';
 import { Exit } from '../../cli/exit-code.js';
 import { count } from '../../cli/output.js';
-import { Progress } from '../../cli/progress.js';
+import { Progress } from '../../cli/client/progress.js';
 import { say, type Stage, title, WAIT_MS } from './stage.js';
 
 const PREFIX = 'navaid/';

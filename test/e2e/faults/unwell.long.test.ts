@@ -9,7 +9,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { count } from '../../../src/runtime/units.js';
-import { processSurroundings, run } from '../../../src/cli/client-main.js';
+import { processSurroundings, run } from '../../../src/cli/client/client-main.js';
 import { freePort } from '../../../src/tools/harness/free-port.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { type ConnectOptions, connect } from '../../../src/client/index.js';

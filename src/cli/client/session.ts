@@ -6,21 +6,21 @@ import type { Readable } from 'node:stream';
 
 import type { Command } from 'commander';
 
-import type { Bytes, KvsClient, ConnectOptions } from '../client/index.js';
-import type { Trial } from '../client/trial.js';
-import { type DetailedNamespace, internals } from '../client/internal.js';
-import type { Attachment } from '../embedded/attachment.js';
-import { type ClusterUrl, parseUrl, securityOptions } from '../transport/address.js';
-import type { ClientIdentity } from '../transport/security/credentials.js';
-import { LIMITS } from '../core/common/limits.js';
-import type { GetStatusResponse, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
-import { shellLine } from '../core/common/advice.js';
-import { SOME_LEADER } from '../core/view/launch.js';
+import type { Bytes, KvsClient, ConnectOptions } from '../../client/index.js';
+import type { Trial } from '../../client/trial.js';
+import { type DetailedNamespace, internals } from '../../client/internal.js';
+import type { Attachment } from '../../embedded/attachment.js';
+import { type ClusterUrl, parseUrl, securityOptions } from '../../transport/address.js';
+import type { ClientIdentity } from '../../transport/security/credentials.js';
+import { LIMITS } from '../../core/common/limits.js';
+import type { GetStatusResponse, ListLeadersResponse } from '../../wire/gen/kvs/v1/leader.js';
+import { shellLine } from '../../core/common/advice.js';
+import { SOME_LEADER } from '../../core/view/launch.js';
 import { clusterFlags, withClusterFlags } from './advice.js';
-import { CommandError, Exit } from './exit-code.js';
-import { readText } from './files/whole-files.js';
+import { CommandError, Exit } from '../exit-code.js';
+import { readText } from '../files/whole-files.js';
 import { type Keys, keysIn } from './keys.js';
-import { Output, printable, type Terminal } from './output.js';
+import { Output, printable, type Terminal } from '../output.js';
 import type { ProgramOptions } from './run-program.js';
 
 const DEFAULT_LEADER = '127.0.0.1:7400';
@@ -153,7 +153,7 @@ export class Session {
       checkNew();
     }
     const { Attachment, USUAL_MEMORY_BYTES: memoryBytes } =
-      await import('../embedded/attachment.js');
+      await import('../../embedded/attachment.js');
     const order = { dataDir: resolve(dataDir), memoryBytes, logLevel: 'silent' } as const;
     this.store = new Attachment(order, timeout);
     this.store.onFailure = (failure) => this.output.fail(failure);

@@ -1,6 +1,6 @@
-import type { Action, Bytes, Condition, Range } from '../client/index.js';
-import { type Int64, parseInt64 } from '../core/common/int64.js';
-import { CommandError } from './exit-code.js';
+import type { Action, Bytes, Condition, Range } from '../../client/index.js';
+import { type Int64, parseInt64 } from '../../core/common/int64.js';
+import { CommandError } from '../exit-code.js';
 
 /** Parses the lines of `kvs-client txn`, which are those of `etcdctl txn`. */
 

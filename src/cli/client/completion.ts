@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 
-import { CommandError } from './exit-code.js';
+import { CommandError } from '../exit-code.js';
 
 export const SHELLS = ['bash', 'zsh', 'fish'] as const;
 export type ShellName = (typeof SHELLS)[number];

@@ -1,5 +1,5 @@
-import { MemberState } from '../core/view/view.js';
-import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
+import { MemberState } from '../../core/view/view.js';
+import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import type { Session } from './session.js';
 
 /**

@@ -2,11 +2,11 @@ import { hostname } from 'node:os';
 
 import type { Option, OptionValues } from 'commander';
 
-import { DEFAULT_BUCKETS, LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
-import { POLICIES } from '../core/placement/place.js';
-import { SPREADS } from '../core/view-leader/commands/shard-commands.js';
-import type { ViewLeaderOptions } from '../leader/leader-process.js';
-import { FOUNDING_FLAGS } from '../leader/founding.js';
+import { DEFAULT_BUCKETS, LIMITS, MOST_BUCKETS } from '../../core/common/limits.js';
+import { POLICIES } from '../../core/placement/place.js';
+import { SPREADS } from '../../core/view-leader/commands/shard-commands.js';
+import type { ViewLeaderOptions } from '../../leader/leader-process.js';
+import { FOUNDING_FLAGS } from '../../leader/founding.js';
 import {
   formatAddress,
   isLoopback,
@@ -14,7 +14,7 @@ import {
   LEADER_HTTP_PORT,
   LEADER_PORT,
   parseAddress,
-} from '../transport/address.js';
+} from '../../transport/address.js';
 import {
   auditOptions,
   commandToOpen,
@@ -23,11 +23,11 @@ import {
   guardOptions,
   runDaemon,
 } from './daemon.js';
-import { etcdOptionsOf } from './etcd/credentials.js';
-import { CommandError } from './exit-code.js';
-import { groupHelp } from './help-groups.js';
+import { etcdOptionsOf } from '../etcd/credentials.js';
+import { CommandError } from '../exit-code.js';
+import { groupHelp } from '../help-groups.js';
 import { addLocationOptions, locationOptions } from './location.js';
-import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from './options.js';
+import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from '../options.js';
 
 type Settings = Omit<ViewLeaderOptions, 'log'>;
 
@@ -231,8 +231,8 @@ export function main(argv: string[]): Promise<number> {
       return { ...settings(options), given: names.filter((name) => FOUNDING_FLAGS.includes(name)) };
     },
     start: async (chosen, log) => {
-      const { startViewLeader } = await import('../leader/leader-process.js');
-      const { externalHost, listenFor } = await import('../transport/this-machine.js');
+      const { startViewLeader } = await import('../../leader/leader-process.js');
+      const { externalHost, listenFor } = await import('../../transport/this-machine.js');
       const isDefault = program.opts()['listen'] === undefined;
       const { advertise } = chosen;
       const listen =

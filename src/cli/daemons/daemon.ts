@@ -3,27 +3,27 @@ import process from 'node:process';
 
 import { type Command, CommanderError, InvalidArgumentError, type OptionValues } from 'commander';
 
-import { commandText } from '../core/common/advice.js';
-import { BUILD } from '../core/common/build.js';
-import { assertionError, setAssertionHandler } from '../core/common/assert.js';
-import type { AuditOptions } from '../transport/security/audit-log.js';
-import type { GuardOptions } from '../transport/security/guard.js';
+import { commandText } from '../../core/common/advice.js';
+import { BUILD } from '../../core/common/build.js';
+import { assertionError, setAssertionHandler } from '../../core/common/assert.js';
+import type { AuditOptions } from '../../transport/security/audit-log.js';
+import type { GuardOptions } from '../../transport/security/guard.js';
 import {
   flushFolded,
   LOG_LEVELS,
   type Logger,
   type LogLevel,
   shownWith,
-} from '../runtime/logger.js';
-import { makeLogger } from '../runtime/make-logger.js';
-import { escapeLine } from '../runtime/escapes.js';
-import { CommandError, Exit, failureJson, failureLine, failureOf } from './exit-code.js';
-import { makeProgram, parseSize, setting, usageFailure, wholeNumber } from './options.js';
-import { readSettings } from './setting-sources.js';
+} from '../../runtime/logger.js';
+import { makeLogger } from '../../runtime/make-logger.js';
+import { escapeLine } from '../../runtime/escapes.js';
+import { CommandError, Exit, failureJson, failureLine, failureOf } from '../exit-code.js';
+import { makeProgram, parseSize, setting, usageFailure, wholeNumber } from '../options.js';
+import { readSettings } from '../setting-sources.js';
 import { notifyManager } from './systemd.js';
-import { checkedOutput } from './standard-output.js';
-import { unknownName } from './unknown-names.js';
-import { unknownVariables } from './unknown-variables.js';
+import { checkedOutput } from '../standard-output.js';
+import { unknownName } from '../unknown-names.js';
+import { unknownVariables } from '../unknown-variables.js';
 
 /** After the work is done, a leaked handle keeps the process alive for at most this time. */
 const LINGER_MS = 1000;
@@ -181,7 +181,7 @@ function refuseEmpty(program: Command): void {
 
 /** Checks addresses before anything is opened, because wrong ones are usage errors. */
 async function checkAddresses(options: Record<string, string | undefined>): Promise<void> {
-  const { checkAdvertised, LEADER_PORT, parseAddresses } = await import('../transport/address.js');
+  const { checkAdvertised, LEADER_PORT, parseAddresses } = await import('../../transport/address.js');
   for (const name of ['leader', 'listen', 'http']) {
     const text = options[name];
     // The port is optional: it has a default, or 0 selects a free one.

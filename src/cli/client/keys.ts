@@ -1,7 +1,7 @@
-import type { KvsClient } from '../client/index.js';
-import { type DetailedNamespace, type Internals, internals } from '../client/internal.js';
-import { DEFAULT_NAMESPACE, type Namespace } from '../core/view/namespace.js';
-import { CommandError } from './exit-code.js';
+import type { KvsClient } from '../../client/index.js';
+import { type DetailedNamespace, type Internals, internals } from '../../client/internal.js';
+import { DEFAULT_NAMESPACE, type Namespace } from '../../core/view/namespace.js';
+import { CommandError } from '../exit-code.js';
 
 /** A namespace as commands use it. */
 export interface Keys {

@@ -1,6 +1,6 @@
-import type { Bytes } from '../client/index.js';
+import type { Bytes } from '../../client/index.js';
 import type { Session } from './session.js';
-import { CommandError } from './exit-code.js';
+import { CommandError } from '../exit-code.js';
 
 /** The options of `scan` and `watch` that replace the prefix. */
 export interface RangeOptions {

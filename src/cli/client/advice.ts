@@ -1,9 +1,9 @@
 // Shows the commands in problems and errors so that they can be run as they are printed.
 import type { Command } from 'commander';
 
-import { shellLine } from '../core/common/advice.js';
-import { type Explanation, sentenceOf } from '../core/reports/problem-texts.js';
-import { escapeLine } from '../runtime/escapes.js';
+import { shellLine } from '../../core/common/advice.js';
+import { type Explanation, sentenceOf } from '../../core/reports/problem-texts.js';
+import { escapeLine } from '../../runtime/escapes.js';
 
 /** The options that select a cluster and a user. */
 const OF_TARGET = /^--(?:leader|server|data-dir|certs-dir|user|token-file|config)$/;

@@ -1,5 +1,5 @@
-import { escapeLine } from '../runtime/escapes.js';
-import type { Terminal } from './output.js';
+import { escapeLine } from '../../runtime/escapes.js';
+import type { Terminal } from '../output.js';
 
 const REDRAW_MS = 100;
 const LINE_MS = 2000;

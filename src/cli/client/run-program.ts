@@ -4,7 +4,7 @@ import { constants } from 'node:os';
 import process from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { CommandError } from './exit-code.js';
+import { CommandError } from '../exit-code.js';
 import { END_MS, MARK, ProcessTree, Watchdog } from './process-tree.js';
 
 const LOOK_MS = 50;

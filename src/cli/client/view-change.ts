@@ -3,9 +3,9 @@ import type {
   GetStatusResponse,
   MemberStatus,
   ViewChangeStatus,
-} from '../wire/gen/kvs/v1/leader.js';
-import { CommandError, Exit, failureOf } from './exit-code.js';
-import { count, plural, size } from './output.js';
+} from '../../wire/gen/kvs/v1/leader.js';
+import { CommandError, Exit, failureOf } from '../exit-code.js';
+import { count, plural, size } from '../output.js';
 import { Progress } from './progress.js';
 import type { Session } from './session.js';
 

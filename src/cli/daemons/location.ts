@@ -1,8 +1,8 @@
 import { type Command, InvalidArgumentError, type OptionValues } from 'commander';
 
-import type { FailureDomains } from '../core/view/failure-domains.js';
-import { thisMachine } from '../runtime/machine-name.js';
-import { setting } from './options.js';
+import type { FailureDomains } from '../../core/view/failure-domains.js';
+import { thisMachine } from '../../runtime/machine-name.js';
+import { setting } from '../options.js';
 
 const NAME_BYTES = 255;
 

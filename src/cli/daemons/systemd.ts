@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process';
 import process from 'node:process';
 
-import type { Logger } from '../runtime/logger.js';
+import type { Logger } from '../../runtime/logger.js';
 
 /**
  * Reports a state to the service manager that set `NOTIFY_SOCKET` (sd_notify(3)). Node.js has no

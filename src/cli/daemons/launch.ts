@@ -5,9 +5,9 @@ import process from 'node:process';
 
 import type { Command } from 'commander';
 
-import { commandText } from '../core/common/advice.js';
-import { joinArguments, type Launch, LAUNCH_LIMITS } from '../core/view/launch.js';
-import { CommandError, Exit } from './exit-code.js';
+import { commandText } from '../../core/common/advice.js';
+import { joinArguments, type Launch, LAUNCH_LIMITS } from '../../core/view/launch.js';
+import { CommandError, Exit } from '../exit-code.js';
 
 /**
  * Records the options of `kvs-server` as they are given; call it before they are parsed. The result

@@ -2,48 +2,48 @@ import process from 'node:process';
 
 import { type Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 
-import type { ViewSource } from '../client/view-source.js';
-import { LIMITS } from '../core/common/limits.js';
-import { escapeLine, escapeText } from '../runtime/escapes.js';
-import { addBackupCommands } from './commands/backup.js';
-import { addBenchCommand } from './commands/bench.js';
-import { addBulkCommands } from './commands/import-export.js';
-import { addEtcdImportCommand } from './commands/import-etcd.js';
-import { addCallCommand } from './commands/call.js';
-import { addCertCommands } from './commands/cert.js';
-import { addClusterCommands } from './commands/cluster.js';
-import { addKeyCommands } from './commands/keys.js';
-import { addLeaderCommands } from './commands/leader.js';
-import { addOrderedCommands } from './commands/ordered.js';
-import { addTransactionCommand } from './commands/txn.js';
-import { addWatchCommand } from './commands/watch.js';
-import { addRebalanceCommands } from './commands/rebalance.js';
-import { addNamespaceCommands } from './commands/namespaces.js';
-import { addServerCommands } from './commands/server.js';
-import { addSettingsCommands } from './commands/settings.js';
-import { addShardCommands } from './commands/shards.js';
-import { addShellCommand, type InheritedOptions } from './commands/shell.js';
-import { addDataCommands } from './commands/data.js';
-import { addUpgradeCommands } from './commands/upgrade.js';
-import { addUserCommands } from './commands/users.js';
-import { Exit, type Failure, failureOf } from './exit-code.js';
+import type { ViewSource } from '../../client/view-source.js';
+import { LIMITS } from '../../core/common/limits.js';
+import { escapeLine, escapeText } from '../../runtime/escapes.js';
+import { addBackupCommands } from '../commands/backup.js';
+import { addBenchCommand } from '../commands/bench.js';
+import { addBulkCommands } from '../commands/import-export.js';
+import { addEtcdImportCommand } from '../commands/import-etcd.js';
+import { addCallCommand } from '../commands/call.js';
+import { addCertCommands } from '../commands/cert.js';
+import { addClusterCommands } from '../commands/cluster.js';
+import { addKeyCommands } from '../commands/keys.js';
+import { addLeaderCommands } from '../commands/leader.js';
+import { addOrderedCommands } from '../commands/ordered.js';
+import { addTransactionCommand } from '../commands/txn.js';
+import { addWatchCommand } from '../commands/watch.js';
+import { addRebalanceCommands } from '../commands/rebalance.js';
+import { addNamespaceCommands } from '../commands/namespaces.js';
+import { addServerCommands } from '../commands/server.js';
+import { addSettingsCommands } from '../commands/settings.js';
+import { addShardCommands } from '../commands/shards.js';
+import { addShellCommand, type InheritedOptions } from '../commands/shell.js';
+import { addDataCommands } from '../commands/data.js';
+import { addUpgradeCommands } from '../commands/upgrade.js';
+import { addUserCommands } from '../commands/users.js';
+import { Exit, type Failure, failureOf } from '../exit-code.js';
 import { withClusterFlags } from './advice.js';
-import { ALIASES } from './habits.js';
-import { groupHelp } from './help-groups.js';
-import { makeProgram, parseDuration, setting, usageFailure, withoutArguments } from './options.js';
-import { Output } from './output.js';
+import { ALIASES } from '../habits.js';
+import { groupHelp } from '../help-groups.js';
+import { makeProgram, parseDuration, setting, usageFailure, withoutArguments } from '../options.js';
+import { Output } from '../output.js';
 import { runProgram } from './run-program.js';
-import { readSettings } from './setting-sources.js';
-import { checkedOutput } from './standard-output.js';
-import { unknownName } from './unknown-names.js';
-import { unknownVariables } from './unknown-variables.js';
+import { readSettings } from '../setting-sources.js';
+import { checkedOutput } from '../standard-output.js';
+import { unknownName } from '../unknown-names.js';
+import { unknownVariables } from '../unknown-variables.js';
 import {
   childOf,
   misplacedFlag,
   refuseAssignments,
   refuseChangedProgram,
   refuseIgnoredOptions,
-} from './usage.js';
+} from '../usage.js';
 import {
   Session,
   type Surroundings,
@@ -268,7 +268,7 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
     stderr: process.stderr,
     interrupted,
     connect: async (options) =>
-      (await import('../client/index.js')).connect(connectOptionsOf(options)),
+      (await import('../../client/index.js')).connect(connectOptionsOf(options)),
     status: (options) => withViews(options, (source) => source.commands.status()),
     leaders: (options) => withViews(options, (source) => source.commands.listLeaders()),
     answering: (options, addresses) =>
@@ -279,8 +279,8 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
         return addresses.filter((_, at) => answers[at]);
       }),
     tryBuckets: async (options) => {
-      const { connect } = await import('../client/index.js');
-      const { tryBuckets } = await import('../client/trial.js');
+      const { connect } = await import('../../client/index.js');
+      const { tryBuckets } = await import('../../client/trial.js');
       const timeoutMs = Math.min(TRIAL_MS, options.timeoutMs ?? TRIAL_MS);
       const client = await connect(connectOptionsOf({ ...options, timeoutMs }));
       try {
@@ -295,8 +295,8 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
 
 async function withViews<T>(options: Target, use: (source: ViewSource) => Promise<T>): Promise<T> {
   const { leader = '', server = '', timeoutMs = 0 } = options;
-  const views = await import('../client/view-source.js');
-  const { credentialsOf } = await import('../transport/security/credentials.js');
+  const views = await import('../../client/view-source.js');
+  const { credentialsOf } = await import('../../transport/security/credentials.js');
   const source = new views.ViewSource(leader, server, timeoutMs, credentialsOf(options));
   try {
     return await use(source);

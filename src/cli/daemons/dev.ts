@@ -7,8 +7,8 @@ import process from 'node:process';
 
 import type { Command } from 'commander';
 
-import type { StandaloneOptions } from '../embedded/standalone.js';
-import type { Logger } from '../runtime/logger.js';
+import type { StandaloneOptions } from '../../embedded/standalone.js';
+import type { Logger } from '../../runtime/logger.js';
 import {
   formatAddress,
   isLoopback,
@@ -17,9 +17,9 @@ import {
   LEADER_HTTP_PORT,
   LEADER_PORT,
   parseAddress,
-} from '../transport/address.js';
+} from '../../transport/address.js';
 import type { Running } from './daemon.js';
-import { CommandError } from './exit-code.js';
+import { CommandError } from '../exit-code.js';
 
 /** The address that clients use by default. */
 export const DEV_ADDRESS = `127.0.0.1:${LEADER_PORT}`;
@@ -118,10 +118,10 @@ async function serverAddress(listen: string): Promise<string> {
 }
 
 export async function startDev(settings: DevSettings, log: Logger): Promise<Running> {
-  const { makeDirectory, Ownership } = await import('../embedded/ownership.js');
-  const { startStandalone } = await import('../embedded/standalone.js');
-  const { sizesFor } = await import('../embedded/disk.js');
-  const { loadEngine } = await import('../storage/leveldb.js');
+  const { makeDirectory, Ownership } = await import('../../embedded/ownership.js');
+  const { startStandalone } = await import('../../embedded/standalone.js');
+  const { sizesFor } = await import('../../embedded/disk.js');
+  const { loadEngine } = await import('../../storage/leveldb.js');
   await loadEngine((line) => log.warn(line));
   const { listen } = settings;
   const dataDir = await makeDirectory(settings.dataDir ?? temporaryDirectory());

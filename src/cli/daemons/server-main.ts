@@ -4,11 +4,11 @@ import { setFlagsFromString } from 'node:v8';
 
 import { InvalidArgumentError, Option, type OptionValues } from 'commander';
 
-import { WEIGHTS } from '../core/view-leader/registration.js';
-import type { Logger } from '../runtime/logger.js';
-import { ETCD_DEFAULTS } from '../server/etcd/settings.js';
-import type { RunningServer, ServerOptions } from '../server/server-process.js';
-import { parseUrl } from '../transport/address.js';
+import { WEIGHTS } from '../../core/view-leader/registration.js';
+import type { Logger } from '../../runtime/logger.js';
+import { ETCD_DEFAULTS } from '../../server/etcd/settings.js';
+import type { RunningServer, ServerOptions } from '../../server/server-process.js';
+import { parseUrl } from '../../transport/address.js';
 import {
   auditOptions,
   commandToOpen,
@@ -18,11 +18,11 @@ import {
   runDaemon,
 } from './daemon.js';
 import { DEV_ADDRESS, type DevSettings, devSettings, startDev } from './dev.js';
-import { CommandError, Exit, failureOf } from './exit-code.js';
-import { groupHelp } from './help-groups.js';
+import { CommandError, Exit, failureOf } from '../exit-code.js';
+import { groupHelp } from '../help-groups.js';
 import { directoryInUse, recordLaunch } from './launch.js';
 import { addLocationOptions, locationOptions } from './location.js';
-import { parseDuration, parseSize, setting, wholeNumber } from './options.js';
+import { parseDuration, parseSize, setting, wholeNumber } from '../options.js';
 
 const MEMORY_BYTES = { least: 64 * 2 ** 20, most: 8 * 2 ** 30 } as const;
 /** Share of the machine's memory that a server uses for caches by default. */
@@ -242,7 +242,7 @@ export function main(argv: string[]): Promise<number> {
     },
     start: async (settings, log) => {
       if ('migrate' in settings || 'extract' in settings) return runAndExit(settings, log);
-      const { externalHost } = await import('../transport/this-machine.js');
+      const { externalHost } = await import('../../transport/this-machine.js');
       const isChosen = !('listen' in settings || 'advertise' in settings);
       const host = externalHost(hostname());
       const howToOpen = isChosen ? commandToOpen(program, argv, '--advertise', host) : undefined;
@@ -256,7 +256,7 @@ export function main(argv: string[]): Promise<number> {
 }
 
 async function startMember(options: ServerOptions): Promise<RunningServer> {
-  const { startServer } = await import('../server/start.js');
+  const { startServer } = await import('../../server/start.js');
   return startServer(options).catch((error: unknown) => {
     const { launch } = options;
     throw launch && failureOf(error).code === 'IN_USE' ? directoryInUse(launch) : error;
@@ -264,14 +264,14 @@ async function startMember(options: ServerOptions): Promise<RunningServer> {
 }
 
 async function runAndExit(task: Task, log: Logger): Promise<never> {
-  const { loadEngine } = await import('../storage/leveldb.js');
+  const { loadEngine } = await import('../../storage/leveldb.js');
   await loadEngine((line) => log.warn(line));
   if ('migrate' in task) {
-    const { migrate } = await import('../storage/migration/migrate.js');
+    const { migrate } = await import('../../storage/migration/migrate.js');
     await migrate(task.migrate, (line) => log.info(line));
     log.info('now start the servers');
   } else {
-    const { extract } = await import('../embedded/extract.js');
+    const { extract } = await import('../../embedded/extract.js');
     await extract(task.dataDir, task.extract, log);
   }
   process.exit(Exit.Done);
