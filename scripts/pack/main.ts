@@ -19,7 +19,6 @@ import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
 
-import { completePage, GENERATED } from '../docs/generated.ts';
 import { IN_CONSOLE, IN_LEVELDB, IN_LIBRARIES, IN_PROGRAMS, termsOf } from './bundled.ts';
 import { declarationsOf } from './declarations.ts';
 import { type Conditions, type Entry, writeEntry } from './entries.ts';
@@ -143,9 +142,6 @@ async function writeServer(
   const options = { recursive: true, dereference: true };
   for (const path of ['bin', 'dist/programs', LEVELDB, 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
     cpSync(join(ROOT, path), join(root, path), options);
-  }
-  for (const page of Object.keys(GENERATED)) {
-    writeFileSync(join(root, page), completePage(join(ROOT, page)));
   }
   if (process.env['ENGINES']) addEngines(process.env['ENGINES'], join(root, LEVELDB));
   // The entries keep their place in dist, from which they find the programs.

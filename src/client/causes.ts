@@ -79,8 +79,8 @@ const ROWS: readonly Row[] = [
 ];
 
 /**
- * `details`: error text of a call to `address`. `hasTls`: the client uses TLS. `isRelayed`: a server
- * reports its failure to reach the view leader, which has another address.
+ * `details`: error text of a call to `address`. `hasTls`: the client uses TLS. `isRelayed`: a
+ * server reports its failure to reach the view leader, which has another address.
  */
 export function causeOf(
   details: string,

@@ -19,5 +19,8 @@ export function certificateProblems(
     ...Array.from(servers, ([server, endsMs]) => ({ server, isCa: false, endsMs })),
   ]
     .filter(({ endsMs }) => endsMs - now <= WARNING_MS)
-    .map((one) => ({ kind: 'certificate-ends', ...one, hasEnded: one.endsMs <= now }));
+    .map((one) => {
+      const day = new Date(one.endsMs).toISOString().slice(0, 10);
+      return { kind: 'certificate-ends', ...one, day, hasEnded: one.endsMs <= now };
+    });
 }

@@ -9,7 +9,11 @@ import { memberToWire } from '../wire/convert-view.js';
 import { GetStatusResponse, type Problem } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderList } from './roles.js';
 
-export function statusToWire(whole: LeaderStatus, leader: ViewLeader, roles: LeaderList): GetStatusResponse {
+export function statusToWire(
+  whole: LeaderStatus,
+  leader: ViewLeader,
+  roles: LeaderList,
+): GetStatusResponse {
   const { space: _, ...status } = whole;
   const { view, epochs } = leader;
   const problems = status.problems.map((problem) => problemToWire(problem, view.members));

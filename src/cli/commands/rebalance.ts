@@ -21,7 +21,14 @@ import { gather, wholeNumber } from '../options.js';
 import { count, type Output, plural, size } from '../output.js';
 import { serverIds } from '../client/server-ids.js';
 import type { Session } from '../client/session.js';
-import { bar, changeLine, isOver, movedFields, movedLine, presentOf } from '../client/view-change.js';
+import {
+  bar,
+  changeLine,
+  isOver,
+  movedFields,
+  movedLine,
+  presentOf,
+} from '../client/view-change.js';
 import { isReporting } from '../../client/health.js';
 import { internals } from '../../client/internal.js';
 import type { Preview } from '../../client/index.js';

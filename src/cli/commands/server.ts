@@ -9,7 +9,13 @@ import { isDrained, isDraining, type View } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { count, plural } from '../output.js';
-import { idsIn, type NamedServer, numbersIn, serverIds, serverNamed } from '../client/server-ids.js';
+import {
+  idsIn,
+  type NamedServer,
+  numbersIn,
+  serverIds,
+  serverNamed,
+} from '../client/server-ids.js';
 import type { Session } from '../client/session.js';
 import { follow, takenBack } from '../client/view-change.js';
 

@@ -181,7 +181,8 @@ function refuseEmpty(program: Command): void {
 
 /** Checks addresses before anything is opened, because wrong ones are usage errors. */
 async function checkAddresses(options: Record<string, string | undefined>): Promise<void> {
-  const { checkAdvertised, LEADER_PORT, parseAddresses } = await import('../../transport/address.js');
+  const { checkAdvertised, LEADER_PORT, parseAddresses } =
+    await import('../../transport/address.js');
   for (const name of ['leader', 'listen', 'http']) {
     const text = options[name];
     // The port is optional: it has a default, or 0 selects a free one.

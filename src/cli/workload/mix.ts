@@ -18,7 +18,6 @@ export const RequestKind = {
   Scan: 4,
   Modify: 5,
   Transaction: 6,
-  Add: 7,
 } as const;
 export type RequestKind = (typeof RequestKind)[keyof typeof RequestKind];
 
@@ -151,7 +150,6 @@ const NAMES: Readonly<Record<RequestKind, string>> = {
   [Scan]: 'scans',
   [Modify]: 'read-modify-writes',
   [Transaction]: 'transactions',
-  [RequestKind.Add]: 'adds',
 };
 
 function sharesOf(operations: string, where: string): [RequestKind, number][] {

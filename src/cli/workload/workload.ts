@@ -6,7 +6,7 @@ import { type Distribution, Latest, type Random } from './distribution.js';
 import { distributionOf, RequestKind, type Mix } from './mix.js';
 
 /** The store under load: the library's client or a replacement. */
-export type WorkloadStore = Pick<Namespace, 'get' | 'set' | 'setr' | 'delete' | 'scan' | 'add'>;
+export type WorkloadStore = Pick<Namespace, 'get' | 'set' | 'setr' | 'delete' | 'scan'>;
 
 export interface WorkloadOptions {
   readonly mix: Mix;
@@ -110,9 +110,6 @@ export class Workload {
         return this.modify(store, this.nextKey());
       case RequestKind.Scan:
         return this.scan(store, this.nextKey());
-      case RequestKind.Add:
-        // The values of the records are no numbers.
-        return store.add(`${this.nextKey()}+`);
       case RequestKind.Transaction:
         return this.transact(store, this.mix.transactionKeys ?? 2);
     }

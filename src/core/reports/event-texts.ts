@@ -48,8 +48,10 @@ const TEXTS: { readonly [Kind in EpochEvent['kind']]: Text<EpochEvent & { kind: 
   'server-copies': ({ who, n }) =>
     `${who} ${n('copies', 'copy')} a log that waits for a slow server`,
   'server-seals': did('has sealed its logs', 'have sealed their logs'),
-  'server-resumes': ({ who, n }) =>
-    `${who} ${n('resumes', 'resume')} sealed logs, because ${n('its', 'their')} copies are complete`,
+  'server-resumes': did(
+    'resumes sealed logs, because its copies are complete',
+    'resume sealed logs, because their copies are complete',
+  ),
   'replicas-cut': did('and another replica cannot reach each other'),
   'primaries-cut': did('and another primary cannot reach each other'),
   'clock-wrong': did(
@@ -160,7 +162,8 @@ function ofUser(what: string): Text<{ user: string }> {
 }
 
 export function lagText({ reporter, lagMs, othersMs }: Lag, w: Words): string {
-  return `${w.server(reporter)} waited ${lagMs} ms for it, and ${othersMs} ms for the other replicas`;
+  const who = w.server(reporter);
+  return `${who} waited ${lagMs} ms for it, and ${othersMs} ms for the other replicas`;
 }
 
 /** Returns what has led the view leader to its verdict on a server; may be ''. */

@@ -247,7 +247,9 @@ const TEXTS: { readonly [Kind in Problem['kind']]: Text<Problem & { kind: Kind }
   ],
   'records-damaged': ({ server, bucket, isAlone }, w) => [
     `records of bucket ${bucket} on ${w.server(server)} are damaged`,
-    `the server ${isAlone ? 'has the only in-sync copy' : 'is fetching them from the other replicas'}`,
+    isAlone
+      ? 'the server has the only in-sync copy'
+      : 'the server is fetching them from the other replicas',
     'its log output lists any keys that are lost',
   ],
   'replicas-differ': ({ server, peer, bucket, sequence }, w) => [
@@ -336,8 +338,9 @@ const TEXTS: { readonly [Kind in Problem['kind']]: Text<Problem & { kind: Kind }
       'docs/production.md',
   ],
   'no-standby': ({ addresses }) => [
-    `no standby view leader is live` +
-      `${addresses.length === 0 ? '' : ` (silent: ${addresses.join(', ')})`}, so none can take over`,
+    'no standby view leader is live' +
+      (addresses.length === 0 ? '' : ` (silent: ${addresses.join(', ')})`) +
+      ', so none can take over',
     '',
     'start one on another machine, with the same --view-store',
   ],
@@ -345,11 +348,11 @@ const TEXTS: { readonly [Kind in Problem['kind']]: Text<Problem & { kind: Kind }
     `the server at ${name} was refused ${seconds(agoMs)} ago`,
     why,
   ],
-  'certificate-ends': ({ server, isCa, endsMs, hasEnded }, w) => {
+  'certificate-ends': ({ server, isCa, day, hasEnded }, w) => {
     const own = isCa ? 'the CA of the cluster' : "the view leader's certificate";
     const what = server === undefined ? own : `the certificate of ${w.server(server)}`;
     return [
-      `${what} ${hasEnded ? 'expired' : 'expires'} on ${new Date(endsMs).toISOString().slice(0, 10)}`,
+      `${what} ${hasEnded ? 'expired' : 'expires'} on ${day}`,
       isCa ? `see ${w.run('kvs-client cert --help')}` : `create it again with ${w.run(RENEW)}`,
     ];
   },
@@ -530,7 +533,8 @@ function resume(servers: readonly Ordinal[], w: Words): string {
 
 function cpuAdvice(starved: Ordinal | undefined, w: Words): string | null {
   if (starved === undefined) return null;
-  return `${w.server(starved)} is short of CPU time: give it more, or lower the load on its machine`;
+  const who = w.server(starved);
+  return `${who} is short of CPU time: give it more, or lower the load on its machine`;
 }
 
 function cutLink(one: Ordinal, other: Ordinal, w: Words): string {
@@ -551,7 +555,9 @@ function shortage({ replicas, bytes, disks }: Shortage, w: Words): [string, stri
 }
 
 function enlarge(weight: number): string {
-  return `enlarge its disk, or ${weight > 0 ? `restart it with --weight ${weight}` : 'add a server'}`;
+  return (
+    'enlarge its disk, or ' + (weight > 0 ? `restart it with --weight ${weight}` : 'add a server')
+  );
 }
 
 function cannotChange(buckets: number): string {

@@ -103,10 +103,11 @@ type Deployment =
   | Of<'leaders-in-domain', Domains & Server & { leaders: number }>
   | Of<'no-standby', { addresses: readonly string[] }>
   | Of<'server-refused', { name: string; agoMs: number; why: string }>
-  | Of<'certificate-ends', Partial<Server> & { isCa: boolean; endsMs: number; hasEnded: boolean }>
+  | Of<'certificate-ends', Partial<Server> & Record<'isCa' | 'hasEnded', boolean> & Expiry>
   | Of<'view-store-nearly-full' | 'leader-disk-nearly-full'>
   // `buckets` wait for another primary.
   | Of<'leader-disk-full' | 'view-store-fails', Buckets & { why: string }>;
+type Expiry = { endsMs: number; day: string };
 /** `isAvoidable`: the present servers allow a better spread. `copies`: most that a log has. */
 export type DomainRisk = { loss: 'all-copies' | 'writes' | 'several-copies'; copies: number } & {
   isAvoidable: boolean;

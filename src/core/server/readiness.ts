@@ -16,7 +16,7 @@ export type ServerFacts = Pick<
   'view' | 'running' | 'self' | 'lease' | 'diskSpace' | 'held' | 'integrity'
 >;
 
-/** Why a server refuses requests for a bucket. With too few replicas or a full disk, it serves reads. */
+/** Why a server refuses requests for a bucket. Too few replicas or a full disk stop only writes. */
 type Unserved = 'no_primary' | Limit;
 
 /** The service that clients of one server get. */
@@ -93,7 +93,7 @@ export function repairOf({ integrity }: ServerFacts): string {
 }
 
 /**
- * Returns the servers from which this one receives nothing, if that is all of them. That is no reason
+ * Finds that this server receives nothing from any of its peers. That is no reason
  * to take it out: when the machine of the view leader and the primary dies, all others are in the
  * same situation, and serve causal namespaces.
  */

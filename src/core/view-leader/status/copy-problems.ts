@@ -136,7 +136,7 @@ function smallShards({ view, observed }: ClusterCondition): Problem | null {
   return { kind: 'shards-small', shards, least, waitMs: observed.failover.floors.waitMs };
 }
 
-/** Returns what the death of one server would stop now; null if nothing, or if there is only one. */
+/** Returns what the death of one server would stop now; null if nothing, or if it is alone. */
 export function riskOf(cluster: ClusterCondition): Risk | null {
   if (cluster.view.members.size < 2) return null;
   const rows = cluster.logsThatAre('serving', 'degraded');
