@@ -24,6 +24,7 @@ export const FIGURES = {
   loopPercent: 'busiest event loop, % of its limit',
   clientMicroseconds: 'client CPU, µs/op',
   idleMsPerSecond: 'CPU of a server, ms/s',
+  cpuMs: 'CPU, ms',
   cpuSeconds: 'CPU, s',
   memoryMiB: 'peak memory, MiB',
   diskMiB: 'disk, MiB',

@@ -6,6 +6,7 @@ import { CACHES } from './caches.js';
 import { COLD } from './cold.js';
 import { type Comparison, comparison } from './comparison.js';
 import { ADD_SERVER, DRAIN_SERVER, KILL_PRIMARY, RESTART_SERVER } from './events.js';
+import { INTERFACES } from './interfaces.js';
 import { LARGE } from './large/beyond-memory.js';
 import { CAPACITY } from './large/capacity.js';
 import { LARGE_ETCD } from './large/etcd-store.js';
@@ -168,6 +169,7 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
 export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   ...Object.fromEntries(Object.entries(COMPARISONS).map(([name, one]) => [name, comparison(one)])),
   'scale-out': SCALE_OUT,
+  interfaces: INTERFACES,
   bullmq: BULLMQ,
   'socket-io': SOCKET_IO,
   values: VALUES,

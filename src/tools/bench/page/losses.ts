@@ -7,7 +7,7 @@ import type { Section } from './sections.js';
 /** A smaller difference is within the noise of a measurement. */
 export const LOSS_PERCENT = 10;
 /** The names of the sides that are not kvs. */
-const PEERS = new Set(['etcd', 'PostgreSQL', 'Redis', 'Valkey']);
+const PEERS = new Set(['etcd', 'peer', 'PostgreSQL', 'Redis', 'Valkey']);
 
 export const LOSSES_HEAD = ['', 'figure', 'loses', 'worst case', 'kvs', 'other', 'worse by'];
 

@@ -85,6 +85,13 @@ waits, and a client in Node.js. Its reads can return a write that no replica has
     table: ['perSecond'],
     others: ['Valkey'],
   },
+  interfaces: {
+    notes: `One caller at a time. The CPU time is that of the caller and all daemons, and in the
+first three rows that of the command. Each row names its peer after the colon. Valkey has
+\`appendfsync always\` and two replicas, for which each write waits.`,
+    table: ['cpuMs'],
+    others: ['peer'],
+  },
   bullmq: {
     notes: `Each worker process has a concurrency of 16, and runs empty jobs of 100 bytes from a
 backlog. Each must run exactly once. For the p50, another process adds single jobs for an idle
