@@ -289,12 +289,12 @@ const TEXTS: { readonly [Kind in Problem['kind']]: Text<Problem & { kind: Kind }
     'keys with the same hash tag share a bucket, so use more distinct tags',
     `${w.run('kvs-client locate KEY')} shows the bucket of a key`,
   ],
-  quota: ({ namespace, bytes, maxBytes, isOrdered }, w) => {
+  quota: ({ namespace, bytes, maxBytes, isFull, isOrdered }, w) => {
     const twice = `${Math.ceil((2 * Math.max(bytes, maxBytes)) / 2 ** 20)}MiB`;
     const use = `${sizeText(bytes)} of ${sizeText(maxBytes)}`;
     return [
-      `namespace ${namespace} is ${bytes < maxBytes ? 'nearly ' : ''}full (${use})`,
-      `${bytes < maxBytes ? 'at its quota ' : ''}it accepts only deletes`,
+      `namespace ${namespace} is ${isFull ? '' : 'nearly '}full (${use})`,
+      `${isFull ? '' : 'at its quota '}it accepts only deletes`,
       `delete keys${isOrdered ? ' and then compact its history' : ''}, or raise the quota: ` +
         w.run('kvs-client namespace set', namespace, '--max-size', twice),
     ];

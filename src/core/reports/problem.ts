@@ -94,9 +94,10 @@ type Resources =
   | Of<'disk-fills-early', Server & { percent: number; othersPercent: number; weight: number }>
   | Of<'share-displaced', Server & { bytes: number; weight: number }>
   | Of<'bucket-heavy', { bucket: BucketId; bytes: number; percent: number }>
-  | Of<'quota', { namespace: string; bytes: number; maxBytes: number; isOrdered: boolean }>
+  | Of<'quota', Record<'isFull' | 'isOrdered', boolean> & Quota>
   // Without `server`, the resource is the view leader's.
   | Of<'shared-resource', Partial<Server> & { user: string; name: string; percent: number }>;
+type Quota = { namespace: string; bytes: number; maxBytes: number };
 
 type Deployment =
   | Of<'copies-in-domain', Domains & Buckets & DomainRisk>
@@ -165,7 +166,7 @@ export function severityOf({ kind }: Problem): 'critical' | 'warning' {
   return CRITICAL.has(kind) ? 'critical' : 'warning';
 }
 
-const NAMING = ['kind', 'server', 'peer', 'bucket', 'namespace', 'user', 'name', 'domain', 'loss'];
+const NAMING = 'kind server peer bucket namespace user name domain loss isCa isFull'.split(' ');
 
 /** Returns a string that stays the same for as long as a problem lasts. */
 export function identityOf(problem: Problem): string {
@@ -176,6 +177,7 @@ export function identityOf(problem: Problem): string {
 export function causeOf(problem: Problem): string {
   return JSON.stringify(problem, function (this: unknown, name, value: unknown) {
     if (name === 'ids' || name === 'disks') return undefined;
-    return typeof value === 'number' && !Array.isArray(this) ? Number.isFinite(value) : value;
+    if (typeof value !== 'number' || Array.isArray(this)) return value;
+    return name === 'buckets' ? value > 0 : Number.isFinite(value);
   });
 }

@@ -62,8 +62,8 @@ export function fullDisks(cluster: ClusterCondition): Problem[] {
 export function fullNamespaces({ view, observed }: ClusterCondition): Problem[] {
   return observed.namespaces.flatMap(({ name, bytes, maxBytes }) => {
     if (maxBytes === 0 || bytes < NEARLY_FULL * maxBytes) return [];
-    const isOrdered = namespaceNamed(view, name)?.history !== undefined;
-    return { kind: 'quota', namespace: name, bytes, maxBytes, isOrdered };
+    const [isFull, isOrdered] = [bytes >= maxBytes, !!namespaceNamed(view, name)?.history];
+    return { kind: 'quota', namespace: name, bytes, maxBytes, isFull, isOrdered };
   });
 }
 
