@@ -88,7 +88,7 @@ export function causeOf(
   hasTls = false,
   isRelayed = false,
 ): Cause {
-  const row = ROWS.find(([pattern, , , own]) => details === own || pattern.test(details));
+  const row = ROWS.find(([text, , , own]) => text.test(details) || (own && details.endsWith(own)));
   if (row === undefined) return { what: `${address}: ${details}`, hint: '' };
   const [, what, hint] = row;
   const refused = /ECONNREFUSED (\S+:\d+)/.exec(details)?.[1];
