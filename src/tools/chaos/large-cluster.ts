@@ -6,6 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import { connect } from '../../client/index.js';
 import { ViewSource } from '../../client/view-source.js';
+import { eventSentence } from '../../core/reports/event-texts.js';
 import type { View } from '../../core/view/view.js';
 import { LibraryChannel } from '../../transport/grpc/library-channel.js';
 import { PLAIN } from '../../transport/security/credentials.js';
@@ -53,7 +54,9 @@ export async function restartWithFleet(
     const askedMs = performance.now();
     const { epoch } = await cluster.status();
     say(`status took ${Math.round(performance.now() - askedMs)} ms`);
-    if (readFileSync(join(leader.directory, 'log'), 'utf8').includes('is down')) {
+    // Only the log has the epochs from before the restart.
+    const down = { kind: 'server-down', server: 0, cause: 'silent', silentMs: 0 } as const;
+    if (readFileSync(join(leader.directory, 'log'), 'utf8').includes(eventSentence(down, '', 1))) {
       throw new Error(`V6: a running server was declared down\n${leader.logTail()}`);
     }
     say(`no server was declared down; ${epoch - view.epoch} epochs since the founding`);
@@ -96,8 +99,9 @@ export async function joinBesideCrowd(
     await inTurns(Array.from({ length: count }), async () => {
       clients.push(await connect(options));
     });
-    const { warnings } = await cluster.status();
-    if (!warnings.some((text) => text.includes('connections of a port'))) {
+    const { problems, warnings } = await cluster.status();
+    const full = problems.flatMap(({ facts }) => (facts?.kind === 'shared-resource' ? facts : []));
+    if (!full.some(({ names }) => names['name'] === 'connections of a port')) {
       throw new Error(`${count} clients do not fill the port: ${warnings.join('; ')}`);
     }
     const server = cluster.servers[0]!;

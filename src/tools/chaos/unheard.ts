@@ -55,8 +55,13 @@ export function cutPeers(islands: Islands, times: number): Scenario {
 }
 
 async function isReported(cluster: LocalCluster): Promise<void> {
-  await cluster.waitForStatus('the status to report the cut', NOTICED_MS, ({ warnings }) =>
-    warnings.some((warning) => warning.includes('cannot reach each other')),
+  await cluster.waitForStatus('the status to report the cut', NOTICED_MS, ({ problems }) =>
+    problems.some(({ facts }) => {
+      // A cut link can look like slowness. The second server is then its other end.
+      return (
+        facts?.kind === 'link-cut' || (facts?.kind === 'server-slow' && facts.servers.length > 1)
+      );
+    }),
   );
 }
 

@@ -9,7 +9,7 @@ import { Daemon, environment, waitFor } from '../../embedded/daemon.js';
 import { ProcessCluster } from '../../embedded/process-cluster.js';
 import { BIN } from '../../embedded/programs.js';
 import { credentialsOf } from '../../transport/security/credentials.js';
-import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
+import type { EpochSummary, GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 
 export { Daemon, waitFor };
 
@@ -87,7 +87,16 @@ export class LocalCluster extends ProcessCluster {
   }
 
   /** Returns the view leader's status. */
-  async status(): Promise<GetStatusResponse> {
+  status(): Promise<GetStatusResponse> {
+    return this.ask((commands) => commands.status());
+  }
+
+  /** Returns the epochs that the active view leader remembers, the oldest first. */
+  async epochs(): Promise<EpochSummary[]> {
+    return (await this.ask((commands) => commands.listEpochs(0))).epochs;
+  }
+
+  private async ask<T>(call: (commands: ViewSource['commands']) => Promise<T>): Promise<T> {
     const source = new ViewSource(
       this.leaderAddress,
       '',
@@ -95,7 +104,7 @@ export class LocalCluster extends ProcessCluster {
       credentialsOf(this.certsDir === undefined ? {} : { certsDir: this.certsDir }),
     );
     try {
-      return await source.commands.status();
+      return await call(source.commands);
     } finally {
       source.close();
     }

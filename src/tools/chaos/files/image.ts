@@ -6,6 +6,7 @@ import { join } from 'node:path';
 
 import { connect, type KvsClient } from '../../../client/index.js';
 import { ViewSource } from '../../../client/view-source.js';
+import type { Problem } from '../../../core/reports/problem.js';
 import { MemberState } from '../../../core/view/view.js';
 import { waitFor } from '../../harness/local-cluster.js';
 import { DaemonHome } from './daemon-home.js';
@@ -13,6 +14,12 @@ import { filesIn } from './faults.js';
 
 export const PATIENCE_MS = 60_000;
 const BUCKETS = 16;
+/** Kinds of the problems that report damaged records. */
+const DAMAGE = new Set<unknown>([
+  'records-damaged',
+  'replicas-differ',
+  'copy-kept',
+] satisfies Problem['kind'][]);
 export const NAMESPACES = ['hashed', 'ordered', 'causal'] as const;
 export const KEYS = Array.from({ length: 60 }, (_, key) => key);
 /** The records of round 1 end in tables, of 2 in the engine's write-ahead file, of 3 in the log. */
@@ -90,7 +97,7 @@ export class ClusterImage {
       up.filter(({ buckets }) => buckets > 0).length === this.setup.servers &&
       status.underReplicated === 0 &&
       status.viewChange?.phase === 'idle' &&
-      !status.warnings.some((warning) => /damaged|different records/.test(warning))
+      !status.problems.some(({ facts }) => DAMAGE.has(facts?.kind))
     );
   }
 
