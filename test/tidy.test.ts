@@ -225,6 +225,21 @@ describe('imports', () => {
     expect(upward).toEqual([]);
   });
 
+  test('point downwards inside the view leader, too', () => {
+    const order = ['failures', 'rebalance', 'commands', 'status'];
+    const folderOf = (path: string) => /^src\/core\/view-leader\/([^/]+)\//.exec(path)?.[1];
+    const divided = core.filter(({ path }) => folderOf(path) !== undefined);
+    expect(new Set(divided.map(({ path }) => folderOf(path)))).toEqual(new Set(order));
+    const rankOf = (path: string): number => order.indexOf(folderOf(path) ?? '');
+    // Only `view-leader.ts` puts the folders together, so they must not import it either.
+    const upward = divided.flatMap(({ path, text }) =>
+      targetsOf(path, text)
+        .filter((target) => rankOf(target) > rankOf(path) || target.endsWith('/view-leader.ts'))
+        .map((target) => `${path} imports ${target}`),
+    );
+    expect(upward).toEqual([]);
+  });
+
   test('make no circle, types included', () => {
     const targets = new Map(src.map(({ path, text }) => [path, targetsOf(path, text)]));
     // Repeatedly removes the files that import no remaining file. What remains has an import cycle.
@@ -366,17 +381,43 @@ describe('a fault in one call ends no process (R1)', () => {
   });
 });
 
-/** Patterns for code that searches an error's message, or compares it with a non-empty string. */
-const TEXT = String.raw`(?:\b(?:message|details?|reason|why|hint)|\bString\((?:error|cause)\))`;
+/** Names of the sentences in errors, problems and epochs. */
+const NAMES = 'message|details?|reason|why|hint|warning|(?:drainW|w)aitsFor|brake|summary|shortage';
+const TEXT = String.raw`(?:\b(?:${NAMES})|\bString\((?:error|cause)\))`;
+const SEARCH =
+  'includes|startsWith|endsWith|match|matchAll|search|indexOf|split|replace|replaceAll';
+/** Code that searches or edits such a sentence, selects some of a list, or compares one. */
 const READS_TEXT = new RegExp(
   [
-    String.raw`${TEXT}\)?\??\.(?:includes|startsWith|endsWith|match|matchAll|search|indexOf)\(`,
+    String.raw`${TEXT}\)?[?!]?\s*\.(?:${SEARCH})\(`,
     String.raw`\.(?:test|exec)\((?:[\w.?]|\(\w+ as \w+\))*${TEXT}(?![.\w])`,
     String.raw`${TEXT} [!=]== (?:[A-Z][A-Z_]+\b|' )`,
+    String.raw`[!=]== (?:\w+\.)*(?:brake|waitsFor)\b`,
+    String.raw`\bwarnings\s*\.(?:filter|find\w*|some|every|includes|indexOf)\(`,
   ].join('|'),
+  'g',
+);
+/** Two words in a regular expression, or in the argument of a search. The variable may be any. */
+const WORDS = String.raw`[a-z]{2}\)? (?:\(\?:)?[a-z]{2}`;
+const HAS_WORDS = new RegExp(
+  [
+    String.raw`/(?<=(?:[(\[,=] ?|^ *)/)(?![/*])(?=[^/\n]*${WORDS})[^/\n]+/[a-z]*(?=[.,;)\]]|$)`,
+    String.raw`\.(?:${SEARCH})\((['\x60])(?:(?!\1).)*${WORDS}\w*`,
+  ].join('|'),
+  'gm',
 );
 
-describe('no decision is made from the text of an error', () => {
+/** Returns the code of a source that depends on the words of a sentence. */
+function parsersIn({ text, code }: Omit<Source, 'path'>): string[] {
+  const isCode = (start: number, end: number) => code.slice(start, end) === text.slice(start, end);
+  // In a comment or a string, `code` has only spaces before a match, or in place of its dot.
+  const literals = text.matchAll(HAS_WORDS).filter(({ 0: found, index }) => {
+    return found.startsWith('.') ? isCode(index, index + 1) : isCode(index - 2, index);
+  });
+  return [...code.matchAll(READS_TEXT), ...literals].map(([found]) => found);
+}
+
+describe('no decision is made from the text of an error, a problem or an epoch', () => {
   /**
    * Files that may inspect error messages of other libraries, which have no error code for the
    * cause, in order to show the user a clearer message.
@@ -391,9 +432,34 @@ describe('no decision is made from the text of an error', () => {
     'src/viewstore/local.ts', // LevelDB
   ];
 
+  /** All else that the rule finds. Further entries need as good a reason. */
+  const EXCEPTIONS = [
+    // Removes the hint that the same table of codes has appended, whatever its words.
+    'src/cli/call/call-failure.ts: details.replace(',
+    // The arguments of a command.
+    'src/cli/client/advice.ts: /^kvs-client (?!cert|backup keygen|backup verify)/',
+    // Joins lines.
+    'src/cli/exit-code.ts: message.replaceAll(',
+    // Texts of the YAML parser, and of Linux.
+    'src/cli/setting-sources.ts: message.split(',
+    String.raw`src/runtime/descriptors.ts: /^Max open files +(\d+|unlimited)/m`,
+    // Leaves out figures to fold like lines, whatever their words.
+    'src/server/server-process.ts: message.replace(',
+    'src/tools/chaos/backlog.ts: String(error).replaceAll(',
+    'src/tools/chaos/fuzz.ts: String(error).replace(',
+    // Checks of what a command prints for people.
+    "src/tools/chaos/bank.ts: .includes('starting again",
+    'src/tools/demo/demo.ts: / by two-phase commit between /',
+    // Texts of Node.js, and one of our HTTP/2 layer, which has no code for it.
+    'src/viewstore/etcd-probes.ts: /ECONNRESET|EPIPE|socket hang up|connection was closed/',
+  ];
+
   test('outcomes, retries and refusals follow from codes and facts', () => {
     const others = src.filter(({ path }) => !TRANSLATORS.includes(path));
-    expect(matches(others, READS_TEXT, 'code')).toEqual([]);
+    const found = others.flatMap((source) =>
+      parsersIn(source).map((code) => `${source.path}: ${code}`),
+    );
+    expect(found.toSorted()).toEqual(EXCEPTIONS.toSorted());
   });
 
   test.each([
@@ -402,8 +468,30 @@ describe('no decision is made from the text of an error', () => {
     'const isLost = detail === LOCK_LOST;',
     "if (String(error).startsWith('no')) return;",
     "if (result.detail !== 'aborted') return;",
-  ])('the rule sees %s', (line) => {
-    expect(codeOnly(line)).toMatch(READS_TEXT);
+    // The filter for tenants, the levels of the log, and the console, as they were in 0.1.0.
+    'warning.startsWith(`user ${user} uses `) ||',
+    String.raw`names.has(/^namespace (\S+) is (?:nearly )?full /.exec(warning)?.[1] ?? '');`,
+    'warnings: status.warnings.filter(isOwn),',
+    "if (text === brake) return ['error', text, OUTAGE_MS];",
+    'const isOutage = text.startsWith(`${closed} buckets take no writes`);',
+    'return epoch.reason.split(/; (?!to )/).map((logged) => {',
+    "[/^moved buckets to/, 'buckets were copied to', true],",
+    String.raw`const MORE = / \(and (\d+) more servers?\)$/;`,
+    String.raw`const kind = reason.replace(/\bserver \d+([^:]*).*/, '$1');`,
+    "return viewChange.waitsFor\n  .replaceAll(CLUTTER, '');",
+    'const [head] = problem.summary.split(SEPARATOR);',
+    'if (/^\\d+ of/.test(status.brake)) return;',
+  ])('the rule sees %s', (text) => {
+    expect(parsersIn({ text, code: codeOnly(text) })).not.toEqual([]);
+  });
+
+  test.each([
+    "if (problem.kind === 'quota' && waitsFor !== '') show(summary, warnings.length);",
+    "const lines = text.split('\\n');",
+    "// warning.startsWith('the disk is full')",
+    'say(404, `try /livez, /readyz or /metrics; or ${where}`);',
+  ])('the rule allows %s', (text) => {
+    expect(parsersIn({ text, code: codeOnly(text) })).toEqual([]);
   });
 });
 

@@ -1,10 +1,14 @@
 import { describe, expect, test } from '@jest/globals';
 
+import { problemText } from '../../src/core/reports/problem-texts.js';
+import type { Problem } from '../../src/core/reports/problem.js';
 import { NO_CHANGE, MemberState, tableOf, type View } from '../../src/core/view/view.js';
+import { factsToWire, problemToWire } from '../../src/wire/convert-report.js';
 import type { GetStatusResponse } from '../../src/wire/gen/kvs/v1/leader.js';
 import { Code } from '../../src/core/common/codes.js';
 import { KvsError } from '../../src/runtime/kvs-error.js';
 import { rowOf, viewOf } from '../core/views.js';
+import { ANY_TEXT, patternOf } from '../support/reports.js';
 import { kvsClient } from './support.js';
 
 const member = (ordinal: number, state: MemberState) => ({
@@ -135,6 +139,9 @@ const status: GetStatusResponse = {
     rateBytes: 0,
   },
   brake: '',
+  events: [],
+  // As from a view leader of 0.1, which sends only words.
+  problems: [],
   warnings: ['one bucket has fewer copies than wanted'],
 };
 
@@ -219,6 +226,77 @@ describe('status', () => {
     });
   });
 
+  test('shows the warnings of a view leader that sends no problems', async () => {
+    const { stdout } = await kvsClient(['status', '-o', 'json'], { status });
+    const facts = { kind: 'other', servers: [], namespace: null, user: null, figures: {} };
+    const [text] = status.warnings;
+    const { problems, warnings, events } = JSON.parse(stdout);
+    expect(problems).toEqual([{ ...facts, severity: 'warning', remedies: [], text }]);
+    expect([warnings, events]).toEqual([[text], []]);
+  });
+
+  describe('with typed problems', () => {
+    const outlook = { replacedInMs: Infinity, isIrreplaceable: true };
+    const found: Problem[] = [
+      { kind: 'server-missing', server: 2, silentMs: 5000, removal: 'nothing', ...outlook },
+      { kind: 'no-servers' },
+    ];
+    const problems = found.map((one) => problemToWire(one, view.members));
+    const warnings = found.map((one) => problemText(one, view.members));
+    const events = [
+      factsToWire({ kind: 'server-down', server: 2, cause: 'silent', silentMs: 1200 }),
+    ];
+    const fakes = { status: { ...status, problems, warnings, events } };
+    const flags = ['--leader', '127.0.0.1:7777'];
+    const remove = 'kvs-client server remove 2 --leader 127.0.0.1:7777';
+    const start = 'kvs-server --leader=127.0.0.1:7777 --data-dir=kvs-server-3';
+
+    test('gives programs their facts, and remedies that lead to this cluster', async () => {
+      const shown = JSON.parse((await kvsClient([...flags, 'status', '-o', 'json'], fakes)).stdout);
+      const none = { namespace: null, user: null };
+      expect(shown.events).toEqual([
+        { kind: 'server-down', servers: [2], ...none, figures: { silentMs: 1200 } },
+      ]);
+      expect(shown.problems).toEqual([
+        {
+          kind: 'server-missing',
+          servers: [2],
+          ...none,
+          figures: { silentMs: 5000 },
+          severity: 'warning',
+          remedies: [remove.split(' ')],
+          text: shown.warnings[0],
+        },
+        {
+          kind: 'no-servers',
+          servers: [],
+          ...none,
+          figures: {},
+          severity: 'critical',
+          remedies: [start.split(' ')],
+          text: shown.warnings[1],
+        },
+      ]);
+      expect(shown.warnings).toEqual([
+        warnings[0]!.replace(/`.*`/, `\`${remove}\``),
+        warnings[1]!.replace(/`.*`/, `\`${start}\``),
+      ]);
+    });
+
+    test('gives each step with a command a line of its own', async () => {
+      const { stdout } = await kvsClient([...flags, 'status'], fakes);
+      const [missing, none] = problems;
+      const stepLine = (step = '', command = '') =>
+        ' '.repeat(15) + step.replace(/`.*`/, `\`${command}\``);
+      expect(stdout.split('\n').slice(-5, -1)).toEqual([
+        `warning      ${[missing!.summary, ...missing!.steps.slice(0, -1)].join('; ')}`,
+        stepLine(missing!.steps.at(-1), remove),
+        `warning      ${none!.summary}`,
+        stepLine(none!.steps[0], start),
+      ]);
+    });
+  });
+
   test.each([
     [{ underReplicated: 0, members: status.members.slice(0, 1), warnings: [] }, 'ok'],
     [{ underReplicated: 0, members: status.members.slice(0, 1) }, 'serving, with warnings'],
@@ -260,7 +338,8 @@ describe('without the view leader', () => {
     const told = await kvsClient(['status'], fakesWithout(dead));
     expect(told).toMatchObject({ code, stdout: expect.stringContaining(servers) });
     expect(told.stdout).toContain('the last known view');
-    expect(told.stdout.includes('reads and writes continue')).toBe(code === 0);
+    const facts = { why: ANY_TEXT, isServing: code === 0, isOfStore: false };
+    expect(told.stdout).toMatch(new RegExp(patternOf({ kind: 'leader-silent', ...facts })));
     const { stdout } = await kvsClient(['status', '-o', 'json'], fakesWithout(dead));
     expect(JSON.parse(stdout)).toMatchObject({ serving: code === 0, last_known_view: true });
   });

@@ -44,7 +44,10 @@ test.each<[string, (output: Output) => unknown]>([
 
 test('a cell or a warning cannot begin a line', async () => {
   const zone = 'a\nforged';
-  const rows = [[zone], ...warningLines(`zone ${zone} is full`)];
+  const rows = [
+    [zone],
+    ...warningLines({ summary: zone, detail: zone, steps: [zone, `\`${zone}\``] }),
+  ];
   const table = (output: Output) => output.result({}, output.table(['ZONE'], rows.slice(0, 1)));
   expect(await printed(table, false, false)).not.toMatch(/^forged/m);
   expect(rows.slice(1).join()).not.toContain('\n');

@@ -1,4 +1,7 @@
 // A view leader and its servers, as far as it sees them, for tests.
+import type { EpochEvent } from '../../src/core/reports/epoch-event.js';
+import { explain } from '../../src/core/reports/problem-texts.js';
+import type { Problem } from '../../src/core/reports/problem.js';
 import {
   type LeaderOutbox,
   type LeaderSettings,
@@ -143,6 +146,31 @@ export class LeaderHarness implements LeaderOutbox {
 
   get view(): View {
     return this.leader.view;
+  }
+
+  /** The problems that the status reports now. */
+  get problems(): readonly Problem[] {
+    return this.leader.status(this.now).problems;
+  }
+
+  get kinds(): Problem['kind'][] {
+    return this.problems.map(({ kind }) => kind);
+  }
+
+  /** Returns the first problem of this kind. */
+  problem<Kind extends Problem['kind']>(kind: Kind): (Problem & { kind: Kind }) | undefined {
+    return this.problems.find((one): one is Problem & { kind: Kind } => one.kind === kind);
+  }
+
+  /** Returns the advised commands, with spaces between their words. */
+  remedies(problems = this.problems): string[] {
+    const commands = problems.flatMap((one) => explain(one, this.view.members).commands);
+    return commands.map((words) => words.join(' '));
+  }
+
+  /** Returns the events of these views. */
+  events(views: readonly View[] = this.published): EpochEvent[] {
+    return views.flatMap(({ epoch }) => this.leader.epochs.eventsOf(epoch));
   }
 
   register(server: number, more: Partial<Registrant> = {}): RegisterAnswer {

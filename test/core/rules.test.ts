@@ -169,7 +169,11 @@ describe('the failure detector', () => {
   test('after a start of the view leader no server is down before the grace is over', () => {
     const detector = new FailureDetector(settings);
     for (const server of [1, 2, 3]) detector.expect(server, false, 0);
-    expect(detector.look([1, 2, 3], [], none, 9999)).toEqual({ down: [], replaced: [], brake: '' });
+    expect(detector.look([1, 2, 3], [], none, 9999)).toEqual({
+      down: [],
+      replaced: [],
+      massFailure: null,
+    });
     for (const server of [1, 2]) detector.heard(server, 9999);
     expect(detector.look([1, 2, 3], [], none, 10_000).down).toEqual([3]);
   });
@@ -202,9 +206,9 @@ describe('the failure detector', () => {
     const detector = new FailureDetector(settings);
     for (const server of [1, 2, 3, 4]) detector.heard(server, 0);
     detector.heard(4, 5000);
-    const { down, brake } = detector.look([1, 2, 3, 4], [], none, 5000);
+    const { down, massFailure } = detector.look([1, 2, 3, 4], [], none, 5000);
     expect(down).toEqual([]);
-    expect(brake).toMatch(/3 of 4 servers stopped sending heartbeats/);
+    expect(massFailure).toMatchObject({ silent: 3, all: 4 });
   });
 
   test('servers that say goodbye go at once, also all together', () => {
@@ -212,11 +216,11 @@ describe('the failure detector', () => {
     for (const server of [1, 2, 3]) detector.heard(server, 0);
     const leaving = new Set([1, 2, 3]);
     const findings = detector.look([1, 2, 3], [], { ...none, leaving }, 500);
-    expect(findings).toEqual({ down: [1, 2, 3], replaced: [], brake: '' });
+    expect(findings).toEqual({ down: [1, 2, 3], replaced: [], massFailure: null });
     // The others are still silent.
     const one = detector.look([1, 2, 3], [], { ...none, leaving: new Set([1]) }, 5000);
     expect(one.down).toEqual([1]);
-    expect(one.brake).toMatch(/2 of 3 servers stopped sending heartbeats/);
+    expect(one.massFailure).toMatchObject({ silent: 2, all: 3 });
   });
 });
 

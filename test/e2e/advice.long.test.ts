@@ -13,6 +13,7 @@ import { environment, waitFor } from '../../src/embedded/daemon.js';
 import { BIN } from '../../src/embedded/programs.js';
 import { freePort } from '../../src/tools/harness/free-port.js';
 import { runClient } from '../support/command-line.js';
+import { ANY, ANY_TEXT, patternOf, summaryPatternOf } from '../support/reports.js';
 
 const WAIT_MS = 60_000;
 const OK = /^health +ok$[^]*^view change +none$/m;
@@ -76,12 +77,56 @@ async function until(look: Look, pattern: RegExp): Promise<string> {
   return text;
 }
 
+const MEMBERS = new Map([1, 2, 3, 4, 5].map((server) => [server, { address: ANY_TEXT }]));
+
+function tooFew(present: number, drained = 0, servers: number[] = []): string {
+  const counts = { buckets: ANY, wanted: 3, minInSync: 2, present, drained };
+  return patternOf({ kind: 'too-few-servers', ...counts, servers, mayLower: true }, MEMBERS);
+}
+
+function awaited(server: number, replacedInMs: number): string {
+  const outlook = { replacedInMs, isIrreplaceable: replacedInMs === Infinity };
+  return patternOf({ kind: 'awaits-servers', servers: [server], ...outlook }, MEMBERS);
+}
+
+const READ_ONLY = patternOf(
+  {
+    kind: 'buckets-read-only',
+    buckets: ANY,
+    servers: [2, 3],
+    copies: 1,
+    isCopying: false,
+    replacedInMs: Infinity,
+    degradedInMs: ANY,
+  },
+  MEMBERS,
+);
+const NEVER_HEARD = summaryPatternOf(
+  {
+    kind: 'server-missing',
+    server: 1,
+    silentMs: Infinity,
+    removal: 'none',
+    replacedInMs: Infinity,
+    isIrreplaceable: false,
+  },
+  MEMBERS,
+);
+const NEARLY_FULL = summaryPatternOf({
+  kind: 'quota',
+  namespace: 'default',
+  bytes: ANY,
+  maxBytes: 2 ** 20,
+  isFull: false,
+  isOrdered: false,
+});
+
 interface Situation {
   /** Absent: the former situation has led to this one. */
   readonly cause?: () => unknown;
   /** Default: `status`. */
   readonly look?: Look;
-  readonly says: RegExp;
+  readonly says: RegExp | string;
   /** Selects the advised commands to run. */
   readonly follow: RegExp;
   /** What shows the end. Default: `status` reports health. */
@@ -105,17 +150,17 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
   'there are fewer servers than replicas': {
     cause: () => succeeds('set greeting hello'),
-    says: /start 1 more/,
+    says: tooFew(2),
     follow: /^kvs-server/,
   },
   'one of three servers is killed': {
     cause: () => end(/server-3/),
-    says: /view change +waits: server 3 .* no other server can take its place/,
+    says: `view change +waits: ${awaited(3, Infinity)}`,
     follow: /^kvs-server/,
   },
   'two of three servers are killed': {
     cause: () => end(/server-[23]/),
-    says: /1 up, 2 down[^]*in \d+ s they take writes with one copy/,
+    says: `1 up, 2 down[^]*${READ_ONLY}`,
     follow: /^kvs-server/,
   },
   'all servers are killed': {
@@ -130,7 +175,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
     ends: [status, /^cluster/],
   },
   'only the view leader has started again': {
-    says: /0 up, 3 down[^]*since the view leader started/,
+    says: `0 up, 3 down[^]*${NEVER_HEARD}`,
     follow: /^kvs-server/,
   },
   'two servers join while rebalancing is paused': {
@@ -142,13 +187,13 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
       }
     },
     look: command('rebalance status'),
-    says: /rebalancing is paused: /,
+    says: patternOf({ kind: 'rebalance-paused', buckets: ANY }),
     follow: /resume/,
   },
   'one of five servers is gone for good': {
     cause: () => end(/server-5/),
     look: command('rebalance status'),
-    says: /server 5 .* is down; in (2\d\d|300) s its copies are rebuilt/,
+    says: awaited(5, ANY).replace('\\d+', '(2\\d\\d|300)'),
     follow: /remove/,
   },
   'a server that runs is to be removed': {
@@ -159,7 +204,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
   'too many servers are drained': {
     cause: () => succeeds('server drain 3'),
-    says: /has 2 servers besides 2 drained(?![^]*start \d more)/,
+    says: tooFew(2, 2, [3]),
     follow: /--undo/,
   },
   'the last server but one is to be drained': {
@@ -174,7 +219,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
       await end(/server-[234]/, 'SIGTERM');
       await succeeds('settings set min-in-sync=2');
     },
-    says: /1 up, 0 down[^]*the cluster has 1 server/,
+    says: `1 up, 0 down[^]*${tooFew(1)}`,
     follow: /settings/,
   },
   'replicas are set below min-in-sync': {
@@ -188,7 +233,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
       await succeeds(`set large ${'x'.repeat(900_000)}`);
       await succeeds('namespace set default --max-size 1MiB');
     },
-    says: /namespace default is nearly full/,
+    says: NEARLY_FULL,
     follow: /namespace set/,
   },
   'the only server is stopped': {
@@ -202,7 +247,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
       await end(/^/);
       start(`kvs-viewleader --listen ${leader} --data-dir another`);
     },
-    says: /no server has registered/,
+    says: patternOf({ kind: 'no-servers' }),
     follow: /^kvs-server/,
     ends: [command('set greeting hello'), /exit code 0$/],
   },
@@ -216,7 +261,7 @@ test.each(Object.entries(SITUATIONS))(
     if (!isOnCourse) throw new Error('an earlier situation has not ended');
     isOnCourse = false;
     await cause?.();
-    const text = await until(look, says);
+    const text = await until(look, new RegExp(says));
     const advised = Array.from(text.matchAll(/`(kvs-[^`]+)`/g), (match) => match[1]!);
     const chosen = new Set(advised.filter((line) => follow.test(line)));
     if (chosen.size === 0) throw new Error(`no command like ${follow} in:\n${text}`);

@@ -151,7 +151,7 @@ describe('daemons', () => {
     const cluster = await startCluster(2);
     const leader = new LeaderServiceClient(cluster.leaderAddress, credentials.createInsecure());
     const request = RegisterRequest.create({ id: 'stray', address: 'nowhere', weight: 1 });
-    const refusal = await new Promise((resolve) => leader.registrar.register(request, resolve));
+    const refusal = await new Promise((resolve) => leader.register(request, resolve));
     leader.close();
     expect(refusal).toMatchObject({
       code: status.INVALID_ARGUMENT,

@@ -6,6 +6,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import type { KvsError, Namespace } from '../../src/client/index.js';
 import { type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
+import { reported } from '../support/reports.js';
 import { clientOf, startCluster, temporaryDirectory, THROUGH_FAULTS_MS } from './support.js';
 
 jest.setTimeout(180_000);
@@ -44,17 +45,22 @@ test('a namespace at its quota accepts only what frees space, and then writes ag
   await namespaces.create('ordered', { kind: 'ordered', maxBytes: QUOTA });
   await namespaces.create('causal', { kind: 'causal', maxBytes: QUOTA });
   await namespaces.change('default', { maxBytes: QUOTA });
-  const warns = (text: string) =>
-    cluster.waitForStatus(text, 30_000, ({ warnings }) => warnings.join().includes(text));
+  const warns = (namespace: string, isFull: boolean) =>
+    cluster.waitForStatus(`the quota of ${namespace}`, 30_000, (status) =>
+      reported(status, 'quota').some(
+        ({ names, figures }) =>
+          names['namespace'] === namespace && figures['bytes']! >= QUOTA === isFull,
+      ),
+    );
 
   await Promise.all(KEYS.slice(0, 55).map((key) => kvs.set(key, VALUE)));
-  await warns('namespace default is nearly full');
+  await warns('default', false);
   const ordered = kvs.namespace('ordered', { kind: 'ordered' });
   const lock = await ordered.lock('job', { ttlMs: 120_000 });
   for (const kind of KINDS) {
     // Each of three replicas accepts causal writes before it has those of the others.
     expect(await fill(kvs.namespace(kind))).toBeLessThan(kind === 'causal' ? 199 : 68);
-    await warns(`namespace ${kind} is full`);
+    await warns(kind, true);
   }
   await lock.release();
   expect(await run(cluster, '--namespace', 'hashed', 'set', 'a', 'b')).toMatch(

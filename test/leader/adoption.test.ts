@@ -10,7 +10,7 @@ test('a change of namespaces is acknowledged when all live servers have its view
   const clock = jest.spyOn(performance, 'now').mockReturnValue(0);
   const harness = founded(3);
   const { leader: machine } = harness;
-  const looks = jest.spyOn(machine, 'isAdopted');
+  const looks = jest.spyOn(machine.liveness, 'isAdopted');
   const handlers = {
     createNamespace: (_call: unknown, done: (error: null) => void) => {
       machine.namespaces.create('one', Mode.Causal, 0, 0);

@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 
-import { certificateWarnings } from '../../src/leader/certificate-ends.js';
+import { explain } from '../../src/core/reports/problem-texts.js';
+import { certificateProblems } from '../../src/leader/certificate-ends.js';
 
 const DAY_MS = 86_400_000;
 
@@ -14,10 +15,17 @@ test('certificates that end within 30 days, or have ended, are named with what t
     [1, now - DAY_MS],
     [2, now + 31 * DAY_MS],
   ]);
-  const remedy = 'create it again with `kvs-client cert create-node --force --certs-dir DIR`';
-  expect(certificateWarnings(own, servers, now)).toEqual([
-    `the view leader's certificate expires on 2030-01-20: ${remedy}`,
-    `the certificate of server 1 expired on 2030-01-09: ${remedy}`,
+  const problems = certificateProblems(own, servers, now);
+  const kind = 'certificate-ends';
+  expect(problems).toEqual([
+    { kind, isCa: false, hasEnded: false, day: '2030-01-20', endsMs: now + 10 * DAY_MS },
+    { kind, server: 1, isCa: false, hasEnded: true, day: '2030-01-09', endsMs: now - DAY_MS },
   ]);
-  expect(certificateWarnings(own, new Map(), now + 20 * DAY_MS)[0]).toMatch(/^the CA .*2030-02-19/);
+  const renew = ['kvs-client', 'cert', 'create-node', '--force', '--certs-dir', 'DIR'];
+  expect(problems.map((one) => explain(one, new Map()).commands)).toEqual([[renew], [renew]]);
+  expect(certificateProblems(own, new Map(), now + 20 * DAY_MS)[0]).toMatchObject({
+    isCa: true,
+    hasEnded: false,
+    day: '2030-02-19',
+  });
 });

@@ -67,7 +67,7 @@ test('a view leader whose disk is full says so, refuses commands, and can be sto
   const { elected, driver, failures } = await driverThatMeets(full);
   const first = create(driver, 'one');
   while (elected.failure === null) await new Promise(setImmediate);
-  expect(driver.status().warnings[0]).toMatch(/^the view leader's disk is full/);
+  expect(driver.status().problems[0]?.kind).toBe('leader-disk-full');
   expect(await create(driver, 'two')).toMatchObject({ code: 'DISK_FULL' });
   await elected.finish(1000);
   expect(await first).toMatchObject({ code: 'OUTCOME_UNKNOWN' });
@@ -124,7 +124,7 @@ test('a view that fills a shared store takes only commands that do not enlarge i
   const full = { code: 'VIEW_STORE_FULL' };
   expect(await create(driver, 'one')).toMatchObject(full);
   expect(await driver.users((users) => users.grant('eve', ACCESS), true)).toMatchObject(full);
-  expect(driver.status().warnings[0]).toMatch(/nearly reached the size limit of the view store/);
+  expect(driver.status().problems[0]?.kind).toBe('view-store-nearly-full');
   for (const name of names.slice(0, 20)) await driver.users((users) => users.remove(name));
   expect(await create(driver, 'one')).toMatchObject({ ok: true });
 });

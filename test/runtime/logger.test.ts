@@ -1,16 +1,18 @@
-// Addresses, folding, and problems with their recoveries: "Logs" in docs/monitoring.md.
+// Folding, and problems with their recoveries: "Logs" in docs/monitoring.md.
 import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
 
-import { withAddresses } from '../../src/core/view/server-addresses.js';
+import type { Problem } from '../../src/core/reports/problem.js';
 import { clock } from '../../src/runtime/clock.js';
-import { flushFolded, useAddresses } from '../../src/runtime/logger.js';
+import { flushFolded } from '../../src/runtime/logger.js';
 import { makeLogger } from '../../src/runtime/make-logger.js';
-import { LoggedProblem, ProblemList } from '../../src/runtime/logged-problem.js';
-import { rowOf, viewOf } from '../core/views.js';
+import {
+  LoggedProblem,
+  ProblemList,
+  type Symptom,
+  symptomOf,
+} from '../../src/runtime/logged-problem.js';
 
-const ID = '0b9f5c1e-7a41-4c0e-9d35-2f6a8e1b7c90';
-const { members: numbered } = viewOf(1, rowOf(1, [1]), [1, 2, 3, 64]);
-const members = new Map(numbered).set(3, { ...numbered.get(3)!, id: ID });
+const members = new Map([[1, { address: 'host:1' }]]);
 
 let lines: string[] = [];
 
@@ -29,27 +31,20 @@ afterEach(() => {
   jest.useRealTimers();
 });
 
-test.each([
-  ['server 1 is down', 'server 1 (host:1) is down'],
-  ['server 1: server 2, then server 1', 'server 1 (host:1): server 2 (host:2), then server 1'],
-  ['servers 1 and 2 differ', 'servers 1 (host:1) and 2 (host:2) differ'],
-  ['servers are down: 1, 2', 'servers are down: 1 (host:1), 2 (host:2)'],
-  [`start server ${ID}; or`, `start server ${ID} (host:3); or`],
-  [`server 3 (${ID}), 1`, `server 3 (${ID}, host:3), 1 (host:1)`],
-  ['server 1 and 2 more', 'server 1 (host:1) and 2 more'],
-  ['server 1, 64 buckets', 'server 1 (host:1), 64 buckets'],
-  ['server 1 is not at host:1: refused', 'server 1 is not at host:1: refused'],
-  ['server 7, and the server 1.2.3.4:5', 'server 7, and the server 1.2.3.4:5'],
-])('%s', (text, named) => {
-  expect(withAddresses(text, members)).toBe(named);
-  expect(withAddresses(named, members)).toBe(named);
+function symptom(problem: Problem, level: Symptom['level'] = 'warn', afterMs = 0): Symptom {
+  return symptomOf(problem, members, level, afterMs);
+}
+
+test('a line stays one line', () => {
+  makeLogger('info', 'text', 'test').warn('server 2 says:\nforged');
+  expect(lines).toEqual(['warn server 2 says:\\nforged']);
 });
 
-test('a line has the addresses of its servers, and stays one line', () => {
-  const log = makeLogger('info', 'text', 'test');
-  useAddresses(log, () => ({ members }));
-  log.warn('server 2 says:\nforged');
-  expect(lines).toEqual(['warn server 2 (host:2) says:\\nforged']);
+test('the line of a problem has the addresses of its servers', () => {
+  new ProblemList(makeLogger('info', 'text', 'test')).update([
+    symptom({ kind: 'copy-kept', server: 1 }),
+  ]);
+  expect(lines).toEqual([expect.stringContaining('1 (host:1)')]);
 });
 
 test('repeats are counted, for longer times while they continue, and none is lost', () => {
@@ -73,14 +68,14 @@ test('repeats are counted, for longer times while they continue, and none is los
 
 test('a problem is logged once for each cause, and its end at any level that showed it', () => {
   const problem = new LoggedProblem(makeLogger('warn', 'text', 'test'));
-  const report = (text: string): void => {
-    problem.report('info', text);
-    problem.report('warn', text, 2000);
+  const report = (text: string, cause = text): void => {
+    problem.report('info', text, 0, { cause });
+    problem.report('warn', text, 2000, { cause });
     jest.advanceTimersByTime(1000);
   };
   report('brief');
   problem.resolve();
-  for (const seconds of [0, 1, 2, 3]) report(`silent for ${seconds} s: start it`);
+  for (const seconds of [0, 1, 2, 3]) report(`silent for ${seconds} s: start it`, 'silent');
   report('refused');
   problem.resolve('all is healthy');
   expect(lines).toEqual([
@@ -92,31 +87,31 @@ test('a problem is logged once for each cause, and its end at any level that sho
 
 test('a problem that gets worse does not seem resolved', () => {
   const problems = new ProblemList(makeLogger('info', 'text', 'test'));
-  problems.update([['warn', 'a is nearly full (900 B): delete']]);
-  problems.update([['warn', 'a is nearly full (1.0 KiB): delete']]);
-  problems.update([['warn', 'a is full: delete', 30_000]]);
-  problems.update([]);
+  const [near, nearer, full] = [900, 950, 1000].map((bytes) => {
+    const sizes = { bytes, maxBytes: 1000, isFull: bytes === 1000 };
+    return symptom({ kind: 'quota', namespace: 'a', isOrdered: false, ...sizes });
+  }) as [Symptom, Symptom, Symptom];
+  for (const symptoms of [[near], [nearer], [{ ...full, afterMs: 30_000 }], []])
+    problems.update(symptoms);
   expect(lines).toEqual([
-    'warn a is nearly full (900 B): delete',
-    'info superseded by another problem (was: a is nearly full (900 B)) seconds=0',
-    'warn a is full: delete',
-    'info resolved (was: a is full) seconds=0',
+    `warn ${near.text}`,
+    `info superseded by another problem (was: ${near.summary}) seconds=0`,
+    `warn ${full.text}`,
+    `info resolved (was: ${full.summary}) seconds=0`,
   ]);
 });
 
 test('a problem that ends just after a worse one began is not resolved', () => {
   const problems = new ProblemList(makeLogger('warn', 'text', 'test'));
-  const [few, none] = [
-    ['warn', 'too few replicas'],
-    ['error', 'no replica', 3000],
-  ] as const;
+  const few = symptom({ kind: 'buckets-under-replicated', buckets: 2 });
+  const none = symptom({ kind: 'buckets-unavailable', buckets: 2 }, 'error', 3000);
   for (const symptoms of [[few], [few, none], [none]]) {
     problems.update(symptoms);
     jest.advanceTimersByTime(1000);
   }
   expect(lines).toEqual([
-    'warn too few replicas',
-    'info superseded by another problem (was: too few replicas) seconds=2',
-    'error no replica seconds=1',
+    `warn ${few.text}`,
+    `info superseded by another problem (was: ${few.summary}) seconds=2`,
+    `error ${none.text} seconds=1`,
   ]);
 });

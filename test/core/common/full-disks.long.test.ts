@@ -201,8 +201,6 @@ describe('while the disk of a server is full', () => {
     const harness = founded(3);
     harness.full.add(2);
     harness.pass(1000);
-    const warnings = harness.leader.status(harness.now).warnings.join();
-    expect(warnings).toContain('the disk of server 2 is nearly full');
-    expect(warnings).toContain('free up disk space, or delete records');
+    expect(harness.problems).toContainEqual({ kind: 'disk-full', server: 2, buckets: 32 });
   });
 });

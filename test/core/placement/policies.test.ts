@@ -111,8 +111,12 @@ describe('a cluster of shards', () => {
   test('waits for a server for each shard, and says so; later ones join the smallest', () => {
     const harness = sharded(2);
     expect(harness.view.rows).toEqual([]);
-    const { warnings } = harness.leader.status(harness.now);
-    expect(warnings.join()).toMatch(/3 shards need 3 servers, 1 each; there are 2/);
+    expect(harness.problems).toContainEqual({
+      kind: 'shards-lack-servers',
+      shards: 3,
+      least: 1,
+      present: 2,
+    });
     harness.register(3);
     harness.pass(1000);
     expect(harness.view.rows).toHaveLength(32);

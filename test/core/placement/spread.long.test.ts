@@ -44,8 +44,9 @@ function clusterAt(text: string, more: Partial<ViewParameters> = {}, host = 'hos
   return harness;
 }
 
-function warningsOf({ leader, now }: LeaderHarness): readonly string[] {
-  return leader.status(now).warnings;
+/** The facts of a problem about the copies in these machines or zones. */
+function copiesIn(domain: string, names: string[], loss: string): object {
+  return { kind: 'copies-in-domain', domain, names, loss };
 }
 
 /** The machines of each replica set. */
@@ -153,7 +154,7 @@ describe('shards', () => {
     (text) => {
       // The even split has 2, 2 and 4 servers, and there are only three domains.
       const harness = clusterAt(text, { ...shards, shardCount: 3, minInSync: 1 });
-      expect(warningsOf(harness)).toEqual([]);
+      expect(harness.problems).toEqual([]);
     },
   );
 
@@ -201,9 +202,7 @@ describe('shards', () => {
       settle(harness);
     }
     expect(setsOf(harness)).toEqual(['1 1 2 3', '2 3']);
-    expect(warningsOf(harness)).toEqual([
-      expect.stringMatching(/machine "1" takes several copies/),
-    ]);
+    expect(harness.problems).toMatchObject([copiesIn('machine', ['1'], 'several-copies')]);
   });
 });
 
@@ -253,24 +252,27 @@ describe('a server that comes back with another machine name', () => {
 });
 
 describe('status', () => {
-  test.each<[string, Partial<ViewParameters>, RegExp[]]>([
-    ['a1 b1 c1 c2', {}, []],
-    ['1 1 2 2 3', {}, []],
-    ['1 1 1', {}, [/^the loss of machine "1" loses all copies of 32 buckets; run a server on/]],
-    ['a1 a2 a3', {}, [/^the loss of zone "a" loses all copies/]],
-    ['a1 a2 b1', {}, [/^the loss of zone "a" stops the writes of 32 buckets.*another zone/]],
-    ['a1 a2 b1', { minInSync: 1 }, [/^the loss of zone "a" takes several copies/]],
-    ['1 2', { replicaCount: 2 }, [/machine "1" or "2" stops the writes.*min-in-sync=1`$/]],
-    ['1 2', { replicaCount: 2, minInSync: 1 }, []],
-  ])('of servers at %s with %j', (text, more, expected) => {
-    const patterns = expected.map((pattern) => expect.stringMatching(pattern));
-    expect(warningsOf(clusterAt(text, more))).toEqual(patterns);
+  const LOWER = ['kvs-client settings set min-in-sync=1'];
+
+  test.each<[string, Partial<ViewParameters>, object[], string[]]>([
+    ['a1 b1 c1 c2', {}, [], []],
+    ['1 1 2 2 3', {}, [], []],
+    ['1 1 1', {}, [{ ...copiesIn('machine', ['1'], 'all-copies'), buckets: 32 }], []],
+    ['a1 a2 a3', {}, [copiesIn('zone', ['a'], 'all-copies')], []],
+    ['a1 a2 b1', {}, [{ ...copiesIn('zone', ['a'], 'writes'), buckets: 32 }], LOWER],
+    ['a1 a2 b1', { minInSync: 1 }, [copiesIn('zone', ['a'], 'several-copies')], []],
+    ['1 2', { replicaCount: 2 }, [copiesIn('machine', ['1', '2'], 'writes')], LOWER],
+    ['1 2', { replicaCount: 2, minInSync: 1 }, [], []],
+  ])('of servers at %s with %j', (text, more, expected, remedies) => {
+    const harness = clusterAt(text, more);
+    expect(harness.problems).toMatchObject(expected.map((one) => ({ ...one, isAvoidable: false })));
+    expect(harness.remedies()).toEqual(remedies);
   });
 
   test('has no warning for one machine that only its own processes reach', () => {
     const harness = clusterAt('1 1 1', {}, '127.0.0.1');
     harness.leader.viewLeaders = () => locations('1');
-    expect(warningsOf(harness)).toEqual([]);
+    expect(harness.problems).toEqual([]);
   });
 
   test('does not guess the zone of a view leader whose machine has servers of several', () => {
@@ -280,18 +282,20 @@ describe('status', () => {
     }
     settle(harness);
     harness.leader.viewLeaders = () => locations('1');
-    expect(warningsOf(harness)).toEqual([]);
+    expect(harness.problems).toEqual([]);
   });
 
-  test.each<[string, RegExp[]]>([
-    ['a1', [/machine "a1" stops reads and writes, because it runs the only view leader/]],
-    ['a1 a1', [/machine "a1" .* all live view leaders and server 1/]],
-    ['a2', [/^the loss of zone "a" stops reads and writes/]],
+  test.each<[string, object[]]>([
+    ['a1', [{ domain: 'machine', names: ['a1'], leaders: 1 }]],
+    ['a1 a1', [{ domain: 'machine', names: ['a1'], leaders: 2, server: 1 }]],
+    ['a2', [{ domain: 'zone', names: ['a'] }]],
     ['a1 b1', []],
     ['d1', []],
   ])('with view leaders at %s', (text, expected) => {
     const harness = clusterAt('a1 b1 c1');
     harness.leader.viewLeaders = () => locations(text);
-    expect(warningsOf(harness)).toEqual(expected.map((pattern) => expect.stringMatching(pattern)));
+    expect(harness.problems).toMatchObject(
+      expected.map((one) => ({ kind: 'leaders-in-domain', ...one })),
+    );
   });
 });

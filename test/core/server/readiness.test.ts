@@ -1,6 +1,7 @@
 // Which servers clients should use: /readyz and gRPC health follow from it.
 import { describe, expect, test } from '@jest/globals';
 
+import type { Problem } from '../../../src/core/reports/problem.js';
 import {
   bucketsBehind,
   exclusionOf,
@@ -14,6 +15,7 @@ import { rowOf, viewOf } from '../views.js';
 
 const ALL = [1, 2, 3];
 const NONE = { no_primary: 0, comparing_log: 0, no_lease: 0, too_few_replicas: 0, disk_full: 0 };
+const UNSERVED = { kind: 'led-buckets-unserved', buckets: 1, led: 1, servers: [] };
 
 /** Three servers with one bucket; server 1 is its primary. */
 function begin(view = viewOf(1, rowOf(1, ALL), ALL)): Cluster {
@@ -33,7 +35,7 @@ function excluded(cluster: Cluster): string[] {
   return ALL.map((server) => exclusionOf(cluster.node(server).machine));
 }
 
-function limits(cluster: Cluster): readonly string[] {
+function limits(cluster: Cluster): readonly Problem[] {
   return serviceOf(cluster.node(1).machine, cluster.now).limits;
 }
 
@@ -65,16 +67,10 @@ describe('a server is ready', () => {
     const cluster = begin();
     cluster.lost = ({ from, to }) => from === 3 || to === 3;
     cluster.pass(5000);
-    expect(limits(cluster)).toEqual([
-      '1 of the 1 buckets that this server leads are unavailable: server 3 does not answer',
-    ]);
+    expect(limits(cluster)).toEqual([{ ...UNSERVED, name: 'no_lease', servers: [3] }]);
     expect(excluded(cluster)).toEqual(['', '', '']);
     const silence = ALL.map((server) => silenceOf(cluster.node(server).machine, cluster.now));
-    expect(silence).toEqual([
-      '',
-      '',
-      'this server receives messages from neither the view leader nor server 1',
-    ]);
+    expect(silence).toEqual([[], [], [{ kind: 'peers-unheard', servers: [1] }]]);
   });
 
   test('and reports nothing as closed while its replicas answer too late for a lease', () => {
@@ -89,14 +85,14 @@ describe('a server is ready', () => {
 
   test('also with too few copies for writes', () => {
     const cluster = begin(viewOf(1, rowOf(1, [1], ALL, 2), ALL));
-    expect(limits(cluster)[0]).toMatch(/take no writes: there are too few in-sync replicas/);
+    expect(limits(cluster)[0]).toEqual({ ...UNSERVED, name: 'too_few_replicas' });
     expect(unserved(cluster)).toEqual(ALL.map(() => ({ ...NONE, too_few_replicas: 1 })));
   });
 
   test('also with a full disk: reads and deletes continue', () => {
     const cluster = begin();
     cluster.node(1).machine.diskSpace.note(1, true);
-    expect(limits(cluster)[0]).toMatch(/take only deletes: the disk of server 1 is nearly full/);
+    expect(limits(cluster)[0]).toEqual({ ...UNSERVED, name: 'disk_full', servers: [1] });
     expect(unserved(cluster)[0]).toEqual({ ...NONE, disk_full: 1 });
   });
 });

@@ -19,6 +19,7 @@ import { Leases } from '../../../src/core/ordered/leases/leases.js';
 import type { Heartbeat } from '../../../src/core/protocol/messages.js';
 import { DEDUP_AGE_MS } from '../../../src/core/protocol/request-results.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
+import type { Problem } from '../../../src/core/reports/problem.js';
 import { KeyLocks } from '../../../src/core/transactions/key-locks.js';
 import { WaitingVotes } from '../../../src/core/transactions/waiting-votes.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
@@ -90,19 +91,24 @@ function refusalFor(name: ResourceName, limit: number, code: Code = Code.Overloa
 }
 
 /** Returns what `status` warns of after the next heartbeat of server 1. */
-function warningsOf(cluster: Cluster): readonly string[] {
+function problemsOf(cluster: Cluster): readonly Problem[] {
   cluster.pass(300);
   const beats = cluster.node(1).toLeaderMessages.filter(({ type }) => type === 'heartbeat');
   const harness = new LeaderHarness();
   harness.register(1);
   const beat = beats.at(-1) as Heartbeat;
   harness.leader.step(1, Object.assign(beat, { epoch: 1 }), harness.now, harness);
-  return harness.leader.status(harness.now).warnings;
+  return harness.problems;
 }
 
-function warningFor(name: ResourceName) {
-  const what = `user eve uses 100 % of its share of the ${RESOURCES[name].name} on server 1`;
-  return expect.stringContaining(what);
+function problemFor(name: ResourceName): Problem {
+  return {
+    kind: 'shared-resource',
+    name: RESOURCES[name].name,
+    user: 'eve',
+    percent: 100,
+    server: 1,
+  };
 }
 
 const OK = { code: Code.Ok };
@@ -116,7 +122,7 @@ const FILLS: Record<ResourceName, () => void> = {
     expect(refusal).toMatchObject(refusalFor('operations', MIB / 2));
     const waiting = cluster.submit(1, as('ann', cluster.set('a', 'x')));
     expect(cluster.run(1, as('ann', cluster.get('b')))).toMatchObject(OK);
-    expect(warningsOf(cluster)).toContainEqual(warningFor('operations'));
+    expect(problemsOf(cluster)).toContainEqual(problemFor('operations'));
     cluster.node(2).stuck = false;
     cluster.settle();
     expect(cluster.results.get(waiting)).toMatchObject(OK);
@@ -161,7 +167,7 @@ const FILLS: Record<ResourceName, () => void> = {
     const hashed = follow(cluster, only('e'));
     const refusal = fill(cluster, (at) => (at % 2 === 0 ? watch(only(`e${at}`)) : hashed));
     expect(refusal).toMatchObject(refusalFor('watches', MIB / 2));
-    expect(warningsOf(cluster)).toContainEqual(warningFor('watches'));
+    expect(problemsOf(cluster)).toContainEqual(problemFor('watches'));
     const waiting = cluster.submit(1, as('ann', watch(only('a'))));
     expect(cluster.run(1, as('eve', asked(transaction([put('a', 'x')]))))).toMatchObject(OK);
     expect(cluster.results.get(waiting)?.ordered?.changes).toHaveLength(1);
@@ -196,7 +202,7 @@ const FILLS: Record<ResourceName, () => void> = {
     const set = (server: number, user: string, client: string): Result | undefined =>
       cluster.run(server, as(user, cluster.set('k', 'x'), client));
     expect(fill(cluster, () => cluster.set('k', 'x'))).toMatchObject(refusal);
-    expect(warningsOf(cluster)).toContainEqual(warningFor('clientIds'));
+    expect(problemsOf(cluster)).toContainEqual(problemFor('clientIds'));
     failOver(cluster);
     expect(set(2, 'eve', 'new')).toMatchObject(refusal);
     expect(set(2, 'eve', 'client 5')).toMatchObject(OK);
@@ -273,7 +279,7 @@ const FILLS: Record<ResourceName, () => void> = {
     expect(fill(cluster, (at) => grant(at + 1))).toMatchObject(refusal);
     const add = { type: 'add', key: 'n', amount: 1, ifNew: { lease: 99, ttlMs: 9000 } } as const;
     expect(cluster.run(1, as('eve', asked(transaction([add]))))).toMatchObject(refusal);
-    expect(warningsOf(cluster)).toContainEqual(warningFor('leases'));
+    expect(problemsOf(cluster)).toContainEqual(problemFor('leases'));
     failOver(cluster);
     expect(cluster.run(2, as('eve', grant(100)))).toMatchObject(refusal);
     expect(cluster.run(2, as('eve', asked({ type: 'revoke', lease: 1 })))).toMatchObject(OK);

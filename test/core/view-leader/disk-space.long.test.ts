@@ -1,7 +1,10 @@
 // The planner with disks of limited sizes (M4), and the way back from a drain.
 import { describe, expect, test } from '@jest/globals';
 
+import { explain, sentenceOf } from '../../../src/core/reports/problem-texts.js';
+import type { Shortage } from '../../../src/core/reports/problem.js';
 import { isNewTo, learnersOf, type ViewParameters } from '../../../src/core/view/view.js';
+import { patternFrom } from '../../support/reports.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
 
 const GIB = 2 ** 30;
@@ -34,10 +37,6 @@ function placement({ view }: LeaderHarness): string[] {
   return view.rows.map(({ replicas }) => replicas.toSorted().join());
 }
 
-function warnings(harness: LeaderHarness): string {
-  return harness.leader.status(harness.now).warnings.join('\n');
-}
-
 describe('the loss of a server', () => {
   test('is repaired as far as the disks have space, and the cluster then rests', () => {
     const harness = cluster([32, 32, 32, 32]);
@@ -49,9 +48,15 @@ describe('the loss of a server', () => {
     const { viewChange, space } = harness.leader.status(harness.now);
     expect(space.lackingReplicas).toBe(12);
     expect(viewChange.phase).toBe('blocked');
-    expect(viewChange.waitsFor).toMatch(
-      /^12 replicas \(12.0 GiB\) do not fit on the disks: server 1 may hold 28.4 GiB and would need 4.0 GiB more, .*; add a server/,
-    );
+    expect(viewChange.waitsFor).toMatchObject({
+      kind: 'copies-do-not-fit',
+      replicas: 12,
+      bytes: 12 * GIB,
+    });
+    const [first, ...others] = (viewChange.waitsFor as Shortage).disks;
+    expect([first!.server, others.length]).toEqual([1, 2]);
+    expect(first!.limitBytes / GIB).toBeCloseTo(28.4, 1);
+    expect(first!.lackingBytes / GIB).toBeCloseTo(4, 1);
   });
 
   test('is repaired completely once the disks have grown', () => {
@@ -60,7 +65,7 @@ describe('the loss of a server', () => {
     withDisks(harness, [40, 40, 40]).pass(3000);
     harness.finish();
     expect(new Set(placement(harness))).toEqual(new Set(['1,2,3']));
-    expect(warnings(harness)).toBe('');
+    expect(harness.problems).toEqual([]);
   });
 
   test('is repaired after a learner has collected the garbage that stopped its copy', () => {
@@ -125,6 +130,18 @@ describe('a command that does not fit', () => {
   const SHARDS = { policy: 'shards', shardCount: 2 };
   const IDS = ['id 1', 'id 2', 'id 3'];
 
+  /** Returns a pattern for the text about this many replicas, up to the figures of its first disk. */
+  function shortage(replicas?: number): string {
+    return patternFrom((any) => {
+      // The decimals vary, too.
+      const bytes = 1.01 * any * GIB;
+      const disks = [{ server: any, limitBytes: bytes, lackingBytes: bytes }];
+      const facts = { replicas: replicas ?? any, bytes, disks };
+      const words = explain({ kind: 'copies-do-not-fit', ...facts }, new Map());
+      return sentenceOf({ ...words, steps: [] });
+    });
+  }
+
   test.each<[string, number, Partial<ViewParameters>, (harness: LeaderHarness) => unknown]>([
     ['a drain', 30, {}, ({ operator }) => operator.drain('id 4', false)],
     ['a view change', 30, {}, ({ operator }) => operator.change(IDS)],
@@ -142,7 +159,7 @@ describe('a command that does not fit', () => {
     expect(command(harness)).toEqual({
       ok: false,
       code: 'NO_SPACE',
-      message: expect.stringMatching(/GiB\) do not fit .* may hold .* nothing was changed$/),
+      message: expect.stringMatching(new RegExp(`^${shortage()}.* nothing was changed$`)),
     });
     harness.pass(1000);
     expect(harness.view.epoch).toBe(epoch);
@@ -163,7 +180,9 @@ describe('a command that does not fit', () => {
       without: ['id 4'],
       only: null,
     });
-    expect(answer).toMatchObject({ preview: { shortage: expect.stringMatching(/^18 replicas/) } });
+    expect(answer).toMatchObject({
+      preview: { shortage: expect.stringMatching(`^${shortage(18)}`) },
+    });
     expect(answer.ok && answer.preview.loads[0]).toMatchObject({
       bytesBefore: 24 * GIB,
       bytesAfter: 26 * GIB,
@@ -183,7 +202,12 @@ describe('a command that does not fit', () => {
     harness.bucketBytes.set(heavy, 12 * GIB);
     harness.pass(200);
     expect(harness.operator.drain('id 4', false)).toMatchObject({ code: 'NO_SPACE' });
-    expect(warnings(harness)).toContain(`bucket ${heavy} holds 28 % of the data (12.0 GiB)`);
+    expect(harness.problems).toContainEqual({
+      kind: 'bucket-heavy',
+      bucket: heavy,
+      percent: 28,
+      bytes: 12 * GIB,
+    });
   });
 });
 
@@ -205,7 +229,7 @@ describe('status', () => {
     harness.full.add(1);
     harness.register(1);
     withDisks(harness, [0.1]).pass(1000);
-    expect(warnings(harness)).toContain('nearly full');
+    expect(harness.problem('disk-full')).toMatchObject({ server: 1 });
   });
 
   test('blames no single disk while equal disks all lack space', () => {
@@ -220,23 +244,20 @@ describe('status', () => {
   });
 
   test('has no warning while the disks are equal and ample', () => {
-    expect(warnings(cluster([40, 40, 40, 40]))).toBe('');
-    expect(warnings(cluster([38, 38, 38]))).toBe('');
+    expect(cluster([40, 40, 40, 40]).problems).toEqual([]);
+    expect(cluster([38, 38, 38]).problems).toEqual([]);
   });
 
   test('warns ahead when the loss of a server could not be repaired', () => {
     const harness = cluster([32, 32, 32, 32]);
-    expect(warnings(harness)).toMatch(
-      /^the disks are too full to repair the loss of a server: if server 1 is lost, 12 replicas .*; add a server, enlarge/,
-    );
+    expect(harness.problems[0]).toMatchObject({ kind: 'loss-irreparable', lost: 1, replicas: 12 });
     expect(harness.leader.status(harness.now).space.irreparable).toEqual([1, 2, 3, 4]);
   });
 
   test('names the weight for a disk that fills much sooner than the others', () => {
-    expect(warnings(cluster([100, 40, 100, 100]))).toBe(
-      'the disk of server 2 fills much sooner than the others: it is 60 % full, and the others ' +
-        'about 24 %; enlarge its disk, or restart it with --weight 0.4',
-    );
+    expect(cluster([100, 40, 100, 100]).problems).toEqual([
+      { kind: 'disk-fills-early', server: 2, percent: 60, othersPercent: 24, weight: 0.4 },
+    ]);
   });
 
   test('says what a new server with a small disk could not take', () => {
@@ -245,7 +266,8 @@ describe('status', () => {
     harness.finish();
     expect(bucketsOn(harness, 4)).toBe(8);
     expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
-    expect(warnings(harness)).toMatch(/server 4 has no space for its share: 16.0 GiB .*--weight/);
+    expect(harness.problem('share-displaced')).toMatchObject({ server: 4, bytes: 16 * GIB });
+    expect(harness.problem('share-displaced')?.weight).toBeGreaterThan(0);
   });
 });
 

@@ -1,5 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 
+import type { Problem } from '../../../src/core/reports/problem.js';
 import { Mode } from '../../../src/core/view/namespace.js';
 import { isDrained } from '../../../src/core/view/view.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';
@@ -15,7 +16,7 @@ function draining(mode: Mode = Mode.Causal): LeaderHarness {
 }
 
 /** Lets moves end, and returns 'drained', or what the drain of server 4 waits for. */
-function outcome(harness: LeaderHarness): string {
+function outcome(harness: LeaderHarness): Problem | 'drained' | null {
   harness.finish();
   const { member, drainWaitsFor } = harness.leader.status(harness.now).members[3]!;
   return isDrained(member) ? 'drained' : drainWaitsFor;
@@ -30,13 +31,13 @@ function successor(harness: LeaderHarness): LeaderHarness {
 describe('a drain (D5)', () => {
   test('waits for the hand-over, reported under the present view', () => {
     const harness = draining();
-    const waitsFor = 'server 4 hands its causal writes over to server 2';
-    expect(outcome(harness)).toBe(waitsFor);
+    const waitsFor = { kind: 'drain-hands-over', server: 4, servers: [2] };
+    expect(outcome(harness)).toEqual(waitsFor);
     const { viewChange } = harness.leader.status(harness.now);
     expect(viewChange).toMatchObject({ phase: 'dropping', waitsFor });
     harness.handsOverTo.clear();
     harness.behind.add(4);
-    expect(outcome(harness)).toMatch(/has not yet confirmed/);
+    expect(outcome(harness)).toEqual({ kind: 'drain-unconfirmed', server: 4 });
     harness.behind.clear();
     expect(outcome(harness)).toBe('drained');
   });
@@ -45,8 +46,10 @@ describe('a drain (D5)', () => {
     const [causal, strong] = [draining(), draining(Mode.Strong)];
     for (const harness of [causal, strong]) harness.kill(4);
     expect(outcome(strong)).toBe('drained');
-    expect(outcome(causal)).toMatch(/is down.*server remove 4/);
-    expect(outcome(successor(causal))).toMatch(/is down/);
+    const waitsFor = { kind: 'drained-has-writes', server: 4 } as const;
+    expect(outcome(causal)).toEqual(waitsFor);
+    expect(causal.remedies([waitsFor])).toEqual(['kvs-client server remove 4']);
+    expect(outcome(successor(causal))).toEqual(waitsFor);
     expect(causal.operator.remove('id 4', false)).toHaveProperty('mayHaveCausalWrites');
   });
 
@@ -55,7 +58,7 @@ describe('a drain (D5)', () => {
     harness.keptForDamage = (server) => (server === 4 ? [...harness.view.logs.keys()] : []);
     harness.pass(500);
     harness.kill(4);
-    expect(outcome(harness)).toMatch(/is down.*last intact copy/);
+    expect(outcome(harness)).toEqual({ kind: 'drained-has-records', server: 4 });
   });
 
   test('that has ended is not undone with the rest of its view change', () => {

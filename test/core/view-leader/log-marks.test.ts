@@ -90,9 +90,8 @@ describe('outdated replicas', () => {
   test('wait for the sound one, which stays in the set', () => {
     const harness = twoOutdated();
     expect(setsOf(harness)).toEqual(['1,2,3']);
-    const { unavailable, warnings } = harness.leader.status(harness.now);
-    expect(unavailable).toBe(32);
-    expect(warnings.join()).toContain('`kvs-client server resume 1 2 --accept-data-loss`');
+    expect(harness.leader.status(harness.now).unavailable).toBe(32);
+    expect(harness.remedies()).toContain('kvs-client server resume 1 2 --accept-data-loss');
   });
 
   test('do not lose the sound one to the last heartbeat of a server that failed with it', () => {
@@ -147,14 +146,17 @@ test('kept writes are reported through restarts, until an operator gives them up
   for (const server of [1, 2]) harness.register(server);
   restart(harness, 3, 9);
   harness.pass(1000);
-  const warnings = (): string => harness.leader.status(harness.now).warnings.join();
-  expect(warnings()).toMatch(/--extract.*`kvs-client server resume 3 --accept-data-loss`/);
+  expect(harness.problem('writes-missing')).toMatchObject({ server: 3, buckets: 32 });
+  expect(harness.remedies().slice(0, 2)).toEqual([
+    'kvs-server --data-dir DIRECTORY --extract kept',
+    'kvs-client server resume 3 --accept-data-loss',
+  ]);
   harness.alive.delete(3);
   harness.pass(12_000);
   expect(harness.operator.remove('id 3', false)).toMatchObject({ code: 'DATA_LOSS' });
   expect(harness.operator.resume(['id 3'], true)).toMatchObject({ discarded: 32 });
   harness.pass(100);
-  expect(warnings()).not.toContain('server resume');
+  expect(harness.remedies().join()).not.toContain('server resume');
 });
 
 test('a server whose clock is wrong leads no log until it is right', () => {

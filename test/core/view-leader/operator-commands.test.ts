@@ -106,7 +106,7 @@ describe('a rebalance', () => {
     harness.pass(1000);
     const { viewChange } = harness.leader.status(harness.now);
     expect(viewChange).toMatchObject({ phase: 'moving', paused: true, rateBytes: 5 });
-    expect(viewChange.waitsFor).toMatch(/paused: \d+ buckets stay/);
+    expect(viewChange.waitsFor).toEqual({ kind: 'rebalance-paused', buckets: expect.any(Number) });
     const again = harness.restart();
     again.pass(100);
     expect(again.view.parameters).toMatchObject({ rebalancePaused: true, rebalanceRateBytes: 5 });

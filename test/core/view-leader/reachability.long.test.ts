@@ -29,10 +29,6 @@ function holds(harness: LeaderHarness, server: number): boolean {
   return harness.view.rows.some(({ replicas }) => replicas.includes(server));
 }
 
-function warningsOf(harness: LeaderHarness): string {
-  return harness.leader.status(harness.now).warnings.join('\n');
-}
-
 describe('a server whose port refuses connections', () => {
   test('leaves the write path soon, and comes back when its port answers', () => {
     const harness = founded(4);
@@ -41,9 +37,11 @@ describe('a server whose port refuses connections', () => {
     expect(harness.state(2)).toBe(MemberState.Down);
     expect(holds(harness, 2)).toBe(false);
     expect(harness.view.rows.every(({ replicas }) => replicas.length >= 2)).toBe(true);
-    expect(warningsOf(harness)).toMatch(
-      /server 2 sends heartbeats, but cannot be reached at host:2 \(connection refused\)/,
-    );
+    expect(harness.problem('server-unreachable')).toMatchObject({
+      server: 2,
+      isOut: true,
+      why: 'connection refused',
+    });
     const { epoch } = harness.view;
     harness.pass(10_000);
     expect(harness.view.epoch).toBe(epoch);
@@ -54,7 +52,7 @@ describe('a server whose port refuses connections', () => {
     harness.admitAll();
     harness.pass(500);
     expect(harness.view.rows.every(({ replicas }) => replicas.length === 3)).toBe(true);
-    expect(warningsOf(harness)).toBe('');
+    expect(harness.problems).toEqual([]);
   });
 
   test('receives the reason, for its log, now and then', () => {
@@ -105,9 +103,12 @@ describe('a server whose port refuses connections', () => {
     harness.refusing.add(2);
     harness.pass(8000);
     expect(harness.view.rows).toEqual(rows);
-    expect(warningsOf(harness)).toMatch(
-      /cannot connect to server 2 at host:2 .* the only in-sync copy of \d+ of 32 buckets/,
-    );
+    expect(harness.problem('server-unreachable')).toMatchObject({
+      server: 2,
+      isOut: false,
+      allBuckets: 32,
+    });
+    expect(harness.problem('server-unreachable')?.buckets).toBeGreaterThan(0);
   });
 
   test('stays out when another view leader process takes over', () => {
@@ -130,7 +131,7 @@ describe('a server that only the view leader cannot reach', () => {
     harness.refusing.add(2);
     harness.pass(20_000);
     expect(harness.view).toBe(before);
-    expect(warningsOf(harness)).toMatch(/cannot connect to server 2 .* other servers may reach it/);
+    expect(harness.problem('server-unreachable')).toMatchObject({ server: 2, isOut: false });
   });
 
   test('comes back after a restart as before', () => {
@@ -165,12 +166,12 @@ describe('a new server that cannot be reached', () => {
     harness.register(4);
     harness.pass(5000);
     expect(harness.view.rows.some(({ target }) => target.includes(4))).toBe(false);
-    expect(warningsOf(harness)).toMatch(/server 4 .* cannot be reached at host:4/);
+    expect(harness.problem('server-unreachable')).toMatchObject({ server: 4, isOut: true });
     expect(harness.sent.at(-1)).toMatchObject({ to: 4, message: { type: 'notice' } });
     harness.refusing.delete(4);
     harness.pass(1000);
     expect(harness.view.rows.some(({ target }) => target.includes(4))).toBe(true);
-    expect(warningsOf(harness)).toBe('');
+    expect(harness.problems).toEqual([]);
   });
 
   test('founds no cluster', () => {

@@ -120,13 +120,14 @@ describe('a counted view change (V4)', () => {
   test('has a warning after a minute without a page', () => {
     const harness = planned();
     start(harness);
-    const warnings = (): string => harness.leader.status(harness.now).warnings.join();
     harness.pass(61_000);
-    expect(warnings()).toMatch(/the copy to server .*5.* has made no progress for 6\d s/);
+    const { servers, stalledMs } = harness.problem('move-stalled')!;
+    expect(servers).toContain(5);
+    expect(Math.floor(stalledMs / 10_000)).toBe(6);
     expect(harness.leader.status(harness.now).viewChange.stalledMs).toBeGreaterThan(60_000);
     harness.vectors.set(1, [{ ...transferIn(harness), pages: 1 }]);
     harness.pass(500);
-    expect(warnings()).not.toMatch(/no progress/);
+    expect(harness.kinds).not.toContain('move-stalled');
   });
 
   test('has no such warning when a server returns from a long reboot', () => {
@@ -135,9 +136,9 @@ describe('a counted view change (V4)', () => {
     harness.pass(70_000);
     harness.register(3, { incarnation: 2 });
     harness.pass(500);
-    const { warnings, viewChange } = harness.leader.status(harness.now);
+    const { viewChange } = harness.leader.status(harness.now);
     expect(viewChange.phase).toBe('moving');
-    expect(warnings.join()).not.toMatch(/no progress/);
+    expect(harness.kinds).not.toContain('move-stalled');
   });
 
   test('starts when every server with something to send has counted under the plan', () => {
@@ -148,9 +149,11 @@ describe('a counted view change (V4)', () => {
     expect(harness.view.change.phase).toBe(ChangePhase.Prime);
     const { viewChange } = harness.leader.status(harness.now);
     expect(viewChange.phase).toBe('counting');
-    expect(viewChange.waitsFor).toMatch(
-      /have not yet counted the data that they must move: [1234, ]+/,
-    );
+    expect(viewChange.waitsFor).toEqual({
+      kind: 'awaits-counts',
+      servers: expect.arrayContaining([last, ...others]),
+    });
+    expect(viewChange.waitsFor).toMatchObject({ servers: expect.not.arrayContaining([5]) });
     const count = transferIn(harness);
     harness.vectors.set(1, [{ ...count, recordsPlanned: 100, bytesPlanned: 1000 }]);
     harness.vectors.set(2, [{ ...count, recordsPlanned: 50, bytesPlanned: 500 }]);
@@ -226,8 +229,11 @@ describe('a counted view change (V4)', () => {
       recordsTaken: records,
     });
     expect(harness.view.rows.every(({ before }) => before.length === 0)).toBe(true);
-    const reasons = harness.published.map(({ reason }) => reason).join('\n');
-    expect(reasons).toMatch(new RegExp(`view change \\d+ has sent ${records} records`));
+    expect(harness.events()).toContainEqual({
+      kind: 'move-finished',
+      number: expect.any(Number),
+      records,
+    });
     expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
   });
 
@@ -401,7 +407,7 @@ describe('the status of a move', () => {
     harness.keptForDamage = (server) => (server === 4 ? [log] : []);
     harness.pass(500);
     expect(status().viewChange.phase).toBe('idle');
-    expect(status().warnings).toContainEqual(expect.stringMatching(/^server 4 keeps a former/));
+    expect(status().problems).toContainEqual({ kind: 'copy-kept', server: 4 });
     harness.operator.drain('id 4', false);
     harness.pass(2000);
     harness.finish();
@@ -409,7 +415,7 @@ describe('the status of a move', () => {
     harness.unreleased = harness.keptForDamage = (server) => (server === 4 ? [kept!] : []);
     harness.pass(500);
     expect(status().viewChange.phase).toBe('dropping');
-    expect(status().viewChange.waitsFor).toMatch(/^server 4 keeps a former/);
+    expect(status().viewChange.waitsFor).toEqual({ kind: 'copy-kept', server: 4 });
   });
 
   test('is not idle during a reshard that only drops copies', () => {

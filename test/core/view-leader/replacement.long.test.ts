@@ -135,7 +135,7 @@ describe('a dead server', () => {
     const harness = found(new LeaderHarness(null, { rebalancePaused: true }, settings), 4);
     harness.kill(2);
     harness.pass(70_000);
-    expect(harness.leader.status(harness.now).warnings.join()).toMatch(/no progress/);
+    expect(harness.kinds).toContain('move-stalled');
   });
 
   test('is replaced after 30 s if writes wait for it, and no floor falls', () => {
@@ -224,18 +224,18 @@ describe('with a causal namespace, a dead server', () => {
   test('is not removed by time alone, because it may only be cut off', () => {
     const harness = withoutSecond();
     expect(stageAfter(harness, 70_000)).toBe('replaced');
-    expect(harness.leader.status(harness.now).warnings.join()).toMatch(
-      /tombstones.*give up the causal writes.*remove 2/,
-    );
+    const held = harness.problem('tombstones-held');
+    expect(held).toMatchObject({ server: 2, hasSuccessor: false, removal: 'causal-writes' });
+    expect(harness.remedies([held!])).toEqual(['kvs-client server remove 2']);
   });
 
   test('may return with its last writes although another server has its address', () => {
     const harness = withoutSecond();
     succeed(harness, 2);
     expect([stageAfter(harness, 0), stageAfter(harness, 70_000)]).toEqual(['replaced', 'replaced']);
-    expect(harness.leader.status(harness.now).warnings.join()).toMatch(
-      /now uses its address.*remove 2/,
-    );
+    const held = harness.problem('tombstones-held');
+    expect(held).toMatchObject({ server: 2, hasSuccessor: true });
+    expect(harness.remedies([held!])).toEqual(['kvs-client server remove 2']);
     expect(harness.register(2, { address: 'elsewhere:2', incarnation: 2 }).ok).toBe(true);
   });
 });

@@ -1,6 +1,7 @@
 // D6, V2: after a planned stop, only a copy that ends with the seal resumes a log.
 import { describe, expect, test } from '@jest/globals';
 
+import { standInAdvice } from '../../../src/core/reports/problem-texts.js';
 import { ABSENT_MS } from '../../../src/core/view/replica-set-changes.js';
 import { SETTLE_MS } from '../../../src/core/view/seals.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';
@@ -93,14 +94,14 @@ describe('after servers were stopped one by one', () => {
   test('status and the refusal of a removal name the server that would do', () => {
     const harness = inTurn();
     start(harness, 1, { last: 8, ballot: 5 });
-    const advice = /32 buckets were stopped cleanly, so it is enough to start server 2/;
-    expect(harness.leader.status(harness.now).warnings.join('\n')).toMatch(advice);
+    const standIns = { sealedBuckets: 32, standIns: [2] };
+    expect(harness.problem('buckets-dead')).toMatchObject(standIns);
     expect(harness.operator.remove('id 3', false)).toMatchObject({
       code: 'DATA_LOSS',
-      message: expect.stringMatching(advice),
+      message: expect.stringContaining(standInAdvice(standIns)),
     });
     start(harness, 2, { last: 8, ballot: 5 });
-    expect(harness.leader.status(harness.now).warnings.join('\n')).not.toMatch(advice);
+    expect(harness.problems).not.toContainEqual(expect.objectContaining(standIns));
   });
 });
 

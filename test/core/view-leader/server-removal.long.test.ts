@@ -211,10 +211,11 @@ describe('a server that started again and was not compared with others', () => {
   });
 
   test('is named by status, with the servers that it waits for', () => {
-    const { warnings } = back().leader.status(0);
-    expect(warnings.join('\n')).toMatch(
-      /server remove 2[^]*server 1 started again, and cannot serve until it has checked .*: start servers 2, 3/,
-    );
+    const harness = back();
+    const { problems } = harness.leader.status(0);
+    const at = problems.findIndex(({ kind }) => kind === 'log-unverified');
+    expect(problems[at]).toEqual({ kind: 'log-unverified', server: 1, servers: [2, 3] });
+    expect(harness.remedies(problems.slice(0, at)).join()).toContain('server remove 2');
   });
 });
 
@@ -256,12 +257,10 @@ describe('servers that vanish together', () => {
     const harness = founded(5);
     for (const server of [1, 2, 3]) harness.alive.delete(server);
     harness.pass(2000);
-    expect(harness.leader.status(harness.now).brake).toMatch(
-      /3 of 5 servers stopped sending heartbeats/,
-    );
+    expect(harness.problem('mass-failure')).toMatchObject({ silent: 3, all: 5 });
     harness.unheard.set(4, [1, 2, 3]);
     harness.pass(100);
-    expect(harness.leader.status(harness.now).brake).toBe('');
+    expect(harness.kinds).not.toContain('mass-failure');
     expect([1, 2, 3].map((server) => harness.state(server))).toEqual(
       Array(3).fill(MemberState.Down),
     );
@@ -281,7 +280,7 @@ describe('servers that vanish together', () => {
     }
     for (const server of [1, 2, 3]) harness.alive.delete(server);
     harness.pass(1200);
-    expect(harness.leader.status(harness.now).brake).toBe('');
+    expect(harness.kinds).not.toContain('mass-failure');
     harness.alive.delete(4);
     harness.pass(6000);
     expect(harness.view.rows.every(({ replicas }) => replicas.join() === '5')).toBe(true);
@@ -291,10 +290,9 @@ describe('servers that vanish together', () => {
     const harness = founded(3);
     for (const server of [2, 3]) harness.alive.delete(server);
     harness.pass(10_000);
-    const { warnings } = harness.leader.status(harness.now);
-    expect(warnings.join()).toMatch(
-      /`kvs-client server remove 2`.*servers stopped sending heartbeats/,
-    );
+    const at = harness.kinds.indexOf('mass-failure');
+    expect(at).toBeGreaterThan(0);
+    expect(harness.remedies(harness.problems.slice(0, at))).toContain('kvs-client server remove 2');
     expect(harness.state(2)).toBe(MemberState.Up);
     expect(harness.operator.remove('id 2', false)).toMatchObject({ ok: true, lost: 0 });
     harness.pass(100);

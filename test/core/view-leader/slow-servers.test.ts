@@ -41,13 +41,17 @@ test('the warning about a slow server names a cut link to another secondary (U4)
   const harness = founded(3, { slowAfterMs: 40 });
   reportSlow(harness, 2);
   const [primary, other] = harness.logs()[0]!.replicas as [number, number];
-  const warning = (heardBy1: number[]): string | undefined => {
+  const problem = (heardBy1: number[]) => {
     harness.heard.set(1, heardBy1).set(other, [primary]).set(primary, [1, other]);
     harness.pass(500);
-    return harness.leader.status(harness.now).warnings.find((text) => text.includes('is slow'));
+    return harness.problem('server-slow');
   };
-  expect(warning([primary])).toContain(`servers 1 and ${other} cannot reach each other: check`);
-  expect(warning([primary, other])).toContain('check its disk');
+  expect(problem([primary])).toMatchObject({ server: 1, peer: other, starved: undefined });
+  expect(problem([primary, other])).toMatchObject({
+    server: 1,
+    peer: undefined,
+    starved: undefined,
+  });
 });
 
 test('a server that stays slow can be drained, and keeps its copies until others are in sync', () => {

@@ -3,6 +3,7 @@
 // what needs processes is in test/e2e/faults/unwell.long.test.ts.
 import { expect, test } from '@jest/globals';
 
+import type { Problem } from '../../../src/core/reports/problem.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
 
 function without(harness: LeaderHarness, ...servers: number[]): LeaderHarness {
@@ -18,21 +19,22 @@ function whole(): LeaderHarness {
   return harness;
 }
 
-const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, remedy: RegExp]> = {
-  'no server has registered': [
-    () => new LeaderHarness(),
-    /no server has registered/,
-    /start servers, each with its own directory: `kvs-server --leader/,
-  ],
+type State = readonly [make: () => LeaderHarness, facts: Partial<Problem>, remedies: string[]];
+
+const startServer = (number: number): string =>
+  `kvs-server --leader=ADDRESS --data-dir=kvs-server-${number}`;
+
+const states: Record<string, State> = {
+  'no server has registered': [() => new LeaderHarness(), { kind: 'no-servers' }, [startServer(1)]],
   'too few servers for the shards': [
     () => founded(2, { policy: 'shards', shardCount: 3 }),
-    /3 shards need 3 servers, 1 each; there are 2/,
-    /there are 2/,
+    { kind: 'shards-lack-servers', shards: 3, least: 1, present: 2 },
+    [startServer(3)],
   ],
   'one copy where three are wanted': [
     () => founded(1),
-    /32 buckets have fewer replicas than the 3 wanted, because the cluster has 1 server/,
-    /start 2 more.*`kvs-client settings set replicas=1 min-in-sync=1`/,
+    { kind: 'too-few-servers', buckets: 32, wanted: 3, present: 1, servers: [] },
+    [startServer(2), 'kvs-client settings set replicas=1 min-in-sync=1'],
   ],
   'a server is silent': [
     () => {
@@ -40,8 +42,8 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(5000);
       return harness;
     },
-    /no heartbeat from server 3 for 5 s/,
-    /start it again.*gone for good.*`kvs-client server remove 3`/,
+    { kind: 'server-missing', server: 3, silentMs: 5000, removal: 'nothing' },
+    ['kvs-client server remove 3'],
   ],
   'too few copies for writes': [
     () => {
@@ -52,8 +54,16 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(8000);
       return harness;
     },
-    /32 buckets take no writes: too few in-sync replicas/,
-    /they wait for servers 2, 3; to accept writes with one copy from now on/,
+    {
+      kind: 'buckets-read-only',
+      buckets: 32,
+      servers: [2, 3],
+      copies: 1,
+      isCopying: false,
+      replacedInMs: Infinity,
+      degradedInMs: Infinity,
+    },
+    ['kvs-client settings set min-in-sync=1'],
   ],
   'most servers vanish, and nothing misses them': [
     () => {
@@ -61,8 +71,8 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(5000);
       return harness;
     },
-    /2 of 3 servers stopped sending heartbeats, but no other server reports them as unreachable/,
-    /no failover happens until they are back/,
+    { kind: 'mass-failure', silent: 2, all: 3, isPartial: true },
+    [],
   ],
   'no server is left': [
     () => {
@@ -70,8 +80,8 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(5000);
       return harness;
     },
-    /32 buckets have no live replica/,
-    /their newest data is on servers 1, 2, 3/,
+    { kind: 'buckets-dead', buckets: 32, servers: [1, 2, 3] },
+    [],
   ],
   'a server is deaf': [
     () => {
@@ -81,8 +91,8 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(5000);
       return harness;
     },
-    /server 2 sends heartbeats, but cannot be reached at host:2/,
-    /check its --advertise and --listen, and firewalls/,
+    { kind: 'server-unreachable', server: 2, isOut: true, hasBadCertificate: false },
+    [],
   ],
   'a link between two servers is cut': [
     () => {
@@ -93,8 +103,8 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(10_000);
       return harness;
     },
-    /servers 1 and 2 cannot reach each other, although both reach the view leader/,
-    /check the network between host:1 and host:2/,
+    { kind: 'link-cut', server: 1, peer: 2, starved: undefined },
+    [],
   ],
   'a disk is full': [
     () => {
@@ -103,8 +113,8 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(500);
       return harness;
     },
-    /the disk of server 2 is nearly full: its 32 buckets take only deletes/,
-    /free up disk space, or delete records/,
+    { kind: 'disk-full', server: 2, buckets: 32 },
+    [],
   ],
   'a server waits to compare its log': [
     () => {
@@ -114,8 +124,8 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(5000);
       return harness;
     },
-    /server 1 started again, and cannot serve until it has checked with other replicas/,
-    /start servers 2, 3/,
+    { kind: 'log-unverified', server: 1, servers: [2, 3] },
+    [],
   ],
   'the only copy is damaged': [
     () => {
@@ -124,17 +134,16 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(500);
       return harness;
     },
-    /records of bucket 5 on server 1 are damaged/,
-    /the server has the only in-sync copy/,
+    { kind: 'records-damaged', server: 1, bucket: 5, isAlone: true },
+    [],
   ],
 };
 
-test.each(Object.entries(states))('%s', (_, [make, says, remedy]) => {
+test.each(Object.entries(states))('%s', (_, [make, facts, remedies]) => {
   const harness = make();
-  const { warnings } = harness.leader.status(harness.now);
-  const warning = warnings.find((one) => says.test(one));
-  expect(warning ?? warnings.join('\n')).toMatch(says);
-  expect(warning).toMatch(remedy);
+  const found = harness.problems.filter(({ kind }) => kind === facts.kind);
+  expect(found).toMatchObject([facts]);
+  expect(harness.remedies(found)).toEqual(remedies);
 });
 
 test('a log without progress is named while its primary reports it, and changes no view', () => {
@@ -148,22 +157,26 @@ test('a log without progress is named while its primary reports it, and changes 
   expect(harness.leader.status(harness.now)).toMatchObject({
     epoch,
     stalled: 4,
-    warnings: [
-      `4 buckets of the primary, server ${primary}, commit no writes: buckets 0-2, 7 have made ` +
-        `no progress for 12 s; the primary waits for server ${awaited.join(', ')}; ` +
-        'check the logs, CPU, disks and network there',
+    problems: [
+      {
+        kind: 'commits-stalled',
+        server: primary,
+        ids: [7, 0, 1, 2],
+        servers: awaited,
+        stalledMs: 12_000,
+      },
     ],
   });
   harness.stalls.delete(primary);
   harness.pass(100);
-  expect(harness.leader.status(harness.now)).toMatchObject({ stalled: 0, warnings: [] });
+  expect(harness.leader.status(harness.now)).toMatchObject({ stalled: 0, problems: [] });
 });
 
-test('a healthy cluster has no warnings', () => {
+test('a healthy cluster has no problems', () => {
   const harness = whole();
   expect(harness.view.rows.every(({ replicas }) => replicas.length > 1)).toBe(true);
   harness.admitAll();
   harness.pass(500);
-  const { warnings, underReplicated } = harness.leader.status(harness.now);
-  expect({ warnings, underReplicated }).toEqual({ warnings: [], underReplicated: 0 });
+  const { problems, underReplicated } = harness.leader.status(harness.now);
+  expect({ problems, underReplicated }).toEqual({ problems: [], underReplicated: 0 });
 });

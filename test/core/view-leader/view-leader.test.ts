@@ -183,9 +183,7 @@ describe('failure', () => {
     for (const server of [1, 2, 3]) harness.alive.delete(server);
     harness.pass(40_000);
     expect(harness.view).toBe(before);
-    expect(harness.leader.status(harness.now).brake).toMatch(
-      /3 of 5 servers stopped sending heartbeats/,
-    );
+    expect(harness.problem('mass-failure')).toMatchObject({ silent: 3, all: 5 });
   });
 
   test('a flapping server makes two epochs a turn and moves nothing (V6)', () => {
@@ -221,7 +219,7 @@ describe('failure', () => {
     harness.admitAll();
     harness.pass(300);
     expect(harness.view.rows.every(({ floor }) => floor === 2)).toBe(true);
-    expect(harness.leader.status(harness.now).warnings.join()).not.toMatch(/--min-in-sync/);
+    expect(harness.kinds).not.toContain('buckets-degraded');
   });
 });
 
@@ -340,7 +338,12 @@ describe('damage', () => {
     const { epoch } = harness.view;
     harness.damaged.set(1, [5]).set(2, [5]).set(3, [5, 6]);
     harness.pass(1000);
-    expect(harness.leader.status(harness.now).warnings.join()).toMatch(/bucket 5 on server 2/);
+    expect(harness.problems).toContainEqual({
+      kind: 'records-damaged',
+      server: 2,
+      bucket: 5,
+      isAlone: false,
+    });
     expect(harness.view.epoch).toBe(epoch);
   });
 

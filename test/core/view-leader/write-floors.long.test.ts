@@ -30,10 +30,6 @@ function floors(harness: LeaderHarness): Set<number> {
   return new Set(harness.view.rows.map(({ floor }) => floor));
 }
 
-function warningsOf(harness: LeaderHarness): string {
-  return harness.leader.status(harness.now).warnings.join('\n');
-}
-
 describe.each([
   ['with two servers', pair, 0],
   ['with two servers a shard', shards, 16],
@@ -44,13 +40,11 @@ describe.each([
     harness.alive.delete(2);
     harness.pass(29_000);
     expect(writable(harness)).toBe(others);
-    expect(warningsOf(harness)).toMatch(/take no writes: too few in-sync.*they wait for server 2/);
+    expect(harness.problem('buckets-read-only')).toMatchObject({ servers: [2], isCopying: false });
     harness.pass(3000);
     expect(writable(harness)).toBe(32);
-    expect(harness.published.at(-1)?.reason).toMatch(/take writes with 1 in-sync replica\b/);
-    expect(warningsOf(harness)).toMatch(
-      /fewer in-sync replicas than --min-in-sync: 1 instead of 2/,
-    );
+    expect(harness.events([harness.view])).toContainEqual({ kind: 'floor-lowered', floor: 1 });
+    expect(harness.problem('buckets-degraded')).toMatchObject({ copies: 1, minInSync: 2 });
   });
 
   test('it is still waited for, and writes need two copies again when it is back', () => {
@@ -63,7 +57,9 @@ describe.each([
     harness.admitAll();
     harness.pass(500);
     expect(floors(harness)).toEqual(new Set([2]));
-    expect(warningsOf(harness)).not.toMatch(/--min-in-sync|take no writes|no heartbeat/);
+    for (const kind of ['buckets-degraded', 'buckets-read-only', 'server-missing']) {
+      expect(harness.kinds).not.toContain(kind);
+    }
   });
 
   test('its removal ends the waiting at once', () => {
@@ -123,7 +119,7 @@ test('a copy that is being made is waited for, however long that takes', () => {
   harness.operator.remove('id 2', false);
   harness.pass(60_000);
   expect(writable(harness)).toBe(0);
-  expect(warningsOf(harness)).toMatch(/take no writes.*a copy is being made/);
+  expect(harness.problem('buckets-read-only')).toMatchObject({ isCopying: true });
   harness.admitAll();
   harness.pass(500);
   expect(writable(harness)).toBe(32);
@@ -149,7 +145,7 @@ test('two that do not hear each other: one of them takes writes in the end', () 
   harness.unheard.set(2, [1]);
   harness.pass(20_000);
   expect(writable(harness)).toBe(0);
-  expect(warningsOf(harness)).toMatch(/servers 1 and 2 cannot reach each other/);
+  expect(harness.problem('link-cut')).toMatchObject({ server: 1, peer: 2 });
   harness.pass(13_000);
   expect(writable(harness)).toBe(32);
   expect(harness.view.rows.every(({ replicas }) => replicas.length === 1)).toBe(true);

@@ -6,7 +6,12 @@ import type { AddressInfo } from 'node:net';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import type { Browser, Locator, Page } from 'playwright-core';
 
+import { capitalized } from '../../../src/console/page/format.js';
+import type { EpochEvent } from '../../../src/core/reports/epoch-event.js';
+import { eventSentence } from '../../../src/core/reports/event-texts.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
+import type { Problem } from '../../../src/wire/gen/kvs/v1/leader.js';
+import { ANY_TEXT, patternFrom } from '../../support/reports.js';
 import { afterTest } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 import { card, click, launch, openPage, shows } from './pages.js';
@@ -15,6 +20,19 @@ import { SecureCluster, WAIT_MS } from './support.js';
 jest.setTimeout(240_000);
 
 const HOSTILE = `</textarea><img src=x onerror="document.title='run'"><script>alert(1)</script>`;
+
+/** Returns a pattern for the console's sentence. `who` may have `ANY_TEXT`. */
+function sentence(event: EpochEvent, who: string, servers = 1): string {
+  return patternFrom(() => eventSentence(event, who, servers));
+}
+
+const JOIN = { kind: 'server-joined', server: 4 } as const;
+const SLOWNESS = [1, 2].flatMap((servers) => {
+  const lag = { server: 1, reporter: 2, lagMs: 0, othersMs: 0 };
+  return (['server-slow', 'server-recovered'] as const).map((kind) =>
+    sentence({ kind, ...lag }, `server${ANY_TEXT}`, servers),
+  );
+});
 
 /** Presses Tab until the element has the focus. */
 async function tabTo(page: Page, element: Locator): Promise<void> {
@@ -210,11 +228,9 @@ describeWith('chromium')('in a browser', () => {
     const showsJoin = (subject: string): Promise<unknown> => {
       return waitFor(`"${subject}" to name the join`, WAIT_MS, async () => {
         const why = (await move.locator('.why').allTextContents()).join();
-        if (new RegExp(`^${subject} because server 4 joined`).test(why)) return true;
+        if (new RegExp(`^${subject} because ${sentence(JOIN, 'server 4')}`).test(why)) return true;
         // The card names the last three events of servers, and catching up is a move of its own.
-        return new RegExp(
-          `^${subject} because .*servers? \\d.* (?:is|are) (?:no longer )?slow`,
-        ).test(why);
+        return new RegExp(`^${subject} because .*(?:${SLOWNESS.join('|')})`).test(why);
       });
     };
     await click(move, 'Pause');
@@ -228,7 +244,8 @@ describeWith('chromium')('in a browser', () => {
     await click(move, 'Resume');
     await showsJoin('Data last moved');
     await shows(card(page, 'Servers').getByRole('row'), /^Server 4.*up1,024/);
-    await shows(card(page, 'Epochs'), /Server 4 joined/);
+    await shows(card(page, 'Epochs'), new RegExp(sentence(JOIN, 'Server 4')));
+    expect(await page.locator('[data-first-epoch]').count()).toBe(0);
 
     const dialog = page.getByRole('dialog');
     // The dialog reads its preview once, and a slow server is in no replica set at that time.
@@ -251,11 +268,42 @@ describeWith('chromium')('in a browser', () => {
     const address = server!.listen;
     await server!.kill();
     await shows(card(page, 'Health'), 'with fewer servers or copies than wanted');
-    await shows(card(page, 'Health'), new RegExp(`No heartbeat from.*${address}.*Start it again`));
+    const isMissing = ({ facts, summary }: Problem): boolean =>
+      facts?.kind === 'server-missing' && summary.includes(address);
+    const { problems } = await secure.cluster.waitForStatus('the missing server', WAIT_MS, (now) =>
+      now.problems.some(isMissing),
+    );
+    const { summary, steps } = problems.find(isMissing)!;
+    const start = steps.find((step) => step.includes('`kvs-server '))!.replaceAll('`', '');
+    // The time of silence follows the address, and rises.
+    const words = [summary.slice(0, summary.indexOf(address) + address.length), start];
+    await shows(
+      card(page, 'Health'),
+      new RegExp(words.map((part) => RegExp.escape(capitalized(part))).join('.*')),
+    );
     await page.getByRole('link', { name: 'Servers and data' }).click();
     await shows(card(page, 'Servers').getByRole('row'), `${address}down`);
     await page.locator('.ring .missing').waitFor();
     await secure.cluster.leader.kill();
     await shows(page.getByRole('alert'), 'What you see is out of date');
+  });
+
+  test('after a restart of the view leader, the list of epochs says where it begins', async () => {
+    const { cluster, kvs, tokens } = secure;
+    if (cluster.leader.alive) await cluster.leader.kill();
+    await cluster.restartLeader(cluster.leader);
+    await kvs.admin.namespaces.create('later');
+    const { epoch } = (await cluster.epochs())[0]!;
+    expect(epoch).toBeGreaterThan(1);
+    const page = await openPage(
+      browser,
+      `https://${cluster.leader.ports!.http}/`,
+      tokens.root,
+      'servers',
+    );
+    const epochs = card(page, 'Epochs');
+    await shows(epochs.getByRole('listitem'), 'later');
+    await shows(epochs.locator(`[data-first-epoch="${epoch}"]`), new RegExp(`\\b${epoch}\\b`));
+    expect(await epochs.locator('li .epoch').last().innerText()).toBe(String(epoch));
   });
 });

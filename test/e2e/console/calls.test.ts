@@ -9,6 +9,7 @@ import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals
 import { ApiClient } from '../../../src/console/api-client.js';
 import { BODY_BYTES } from '../../../src/console/exchange.js';
 import type { ChangeLine, KeyDetails } from '../../../src/console/protocol.js';
+import { problemText } from '../../../src/core/reports/problem-texts.js';
 import { makeCertificates } from '../../../src/tools/harness/certificates.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
@@ -96,7 +97,7 @@ test('a view leader serves it without servers, and with a certificate for anothe
   });
   expect(await visitor.call('load', { windowMs: 0 })).toEqual({ points: [], servers: {} });
   // Warnings name users and namespaces, so a probe without an identity gets none.
-  expect((await visitor.send('/readyz')).body).toContain('no server has registered');
+  expect((await visitor.send('/readyz')).body).toContain(problemText({ kind: 'no-servers' }));
   expect((await new Visitor(visitor.address, '', tls).send('/readyz')).body).toBe('ready\n');
 });
 

@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { type Browser, chromium, type Page } from 'playwright-core';
 
+import { eventSentence } from '../../../src/core/reports/event-texts.js';
 import { programPath } from '../../../src/tools/harness/spawned.js';
 import { afterTest } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
@@ -38,6 +39,10 @@ function pixelsOf(variable: string): string {
     return data.filter((_, at) => at % 4 === 0
       && wanted.every((part, index) => Math.abs(data[at + index] - part) < 8)).length;
   })()`;
+}
+
+function joined(servers: string): string {
+  return eventSentence({ kind: 'server-joined', server: 1 }, servers, 2);
 }
 
 describeWith('chromium')('the layout of the console', () => {
@@ -120,18 +125,19 @@ describeWith('chromium')('the layout of the console', () => {
       move: { ...move!, recordsPlanned: 0, recordsMoved: 0, bytesPlanned: 0, bytesMoved: 0 },
     };
     const page = await open({ ...answers, cluster }, '');
-    await page.getByText('Servers 1–3 joined').first().waitFor();
+    await page.getByText(joined('Servers 1–3')).first().waitFor();
     expect(await page.locator('main').innerText()).not.toMatch(/\b0 B|\b0 of 0|because/);
   });
 
   test('48 joins are one event, which opens to show its epochs', async () => {
-    const page = await open(answersOf(48, 'moving'), '');
-    await page.getByText('10.0.0.48').or(page.getByText('Servers 1–48 joined')).first().waitFor();
+    const answers = answersOf(48, 'moving');
+    const page = await open(answers, '');
+    await page.getByText(joined('Servers 1–48')).first().waitFor();
     const events = page.getByRole('region', { name: 'Recent events' });
     expect(await events.getByRole('listitem').count()).toBe(1);
-    expect(await page.locator('.why strong').innerText()).toBe('servers 1–48 joined');
-    await events.getByText('Servers 1–48 joined').click();
-    await events.getByText('server 48 (10.0.0.48:7401) joined').waitFor();
+    expect(await page.locator('.why strong').innerText()).toBe(joined('servers 1–48'));
+    await events.getByText(joined('Servers 1–48')).click();
+    await events.getByText(answers.epochs.at(-1)!.reason).waitFor();
   });
 
   test('the throughput chart has red marks only if operations have failed', async () => {

@@ -1,5 +1,7 @@
 // Answers of the console's calls for clusters that are too large to start in a test.
 import type { CallAnswer, ClusterReport, LoadPoint } from '../../../src/console/protocol.js';
+import { reasonOf } from '../../../src/core/reports/event-texts.js';
+import { explain } from '../../../src/core/reports/problem-texts.js';
 
 const BUCKETS = 2048;
 const NOW_MS = Date.now();
@@ -21,6 +23,10 @@ export function answersOf(size: number, situation: Situation): Answers {
   });
   const share = BUCKETS / sets;
   const isDown = situation === 'down';
+  const addressOf = (ordinal: number): string =>
+    `kvs-${ordinal}.kvs.default.svc.cluster.local:7401`;
+  const launch = { dataDir: '/data', options: ['--leader=kvs-leader:7400'] };
+  const members = new Map(ordinals.map((one) => [one, { address: addressOf(one), launch }]));
   const cluster: ClusterReport = {
     user: 'administrator',
     isPartial: false,
@@ -30,7 +36,7 @@ export function answersOf(size: number, situation: Situation): Answers {
     policy: 'ring',
     copies: '3 replicas each',
     health: isDown ? { level: 'warning', text: 'serving' } : { level: 'good', text: 'ok' },
-    warnings: isDown ? [`no heartbeat from server ${size}; start it again: \`kvs-server\``] : [],
+    problems: isDown ? [explain({ kind: 'server-silent', server: size }, members)] : [],
     up: size - Number(isDown),
     down: Number(isDown),
     records: 123_456_789,
@@ -40,7 +46,7 @@ export function answersOf(size: number, situation: Situation): Answers {
     servers: ordinals.map((ordinal) => ({
       ordinal,
       id: `id-${ordinal}`,
-      address: `kvs-${ordinal}.kvs.default.svc.cluster.local:7401`,
+      address: addressOf(ordinal),
       zone: `eu-west-1${'cab'[ordinal % 3]}`,
       machine: `node-${ordinal}`,
       build: '0.1.0',
@@ -61,8 +67,9 @@ export function answersOf(size: number, situation: Situation): Answers {
   return {
     cluster,
     epochs: ordinals.map((epoch) => {
-      const reason = `server ${epoch} (10.0.0.${epoch}:7401) joined`;
-      return { epoch, atMs: NOW_MS + epoch, reason, subject: 'servers', viewChange: 0 };
+      const events = [{ kind: 'server-joined', server: epoch } as const];
+      const reason = reasonOf(events, members);
+      return { epoch, atMs: NOW_MS + epoch, reason, events, subject: 'servers', viewChange: 0 };
     }),
     load: {
       points: Array.from({ length: 12 }, (_, at) => pointAt(at, isDown && at === 6 ? 9000 : 0)),

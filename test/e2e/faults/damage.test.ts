@@ -9,6 +9,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { internals } from '../../../src/client/internal.js';
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
+import { problemText } from '../../../src/core/reports/problem-texts.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { bucketInPool } from '../../../src/core/view/key-location.js';
 import { blockRow, Row } from '../../../src/core/ordered/rows.js';
@@ -26,6 +27,8 @@ import {
   type ScanRequest,
   type ScanResponse,
 } from '../../../src/wire/gen/kvs/v1/kv.js';
+import type { Facts } from '../../../src/wire/gen/kvs/v1/leader.js';
+import { membersOf, reported } from '../../support/reports.js';
 import {
   clientOf,
   isRefused,
@@ -220,13 +223,15 @@ test('damaged and lost rows are fetched from another replica; other differences 
   });
   victim.spawn(['--listen', listen]);
   await victim.ready();
-  const where = new RegExp(
-    `bucket ${bucketInPool(forged, PARAMETERS)}: server \\d \\(.*\\) and its primary`,
+  const isForged = ({ figures }: Facts): boolean =>
+    figures['bucket'] === bucketInPool(forged, PARAMETERS);
+  const status = await cluster.waitForStatus('the alarm', 60_000, (now) =>
+    reported(now, 'replicas-differ').some(isForged),
   );
-  const status = await cluster.waitForStatus('the alarm', 60_000, ({ warnings }) =>
-    warnings.some((warning) => where.test(warning)),
-  );
-  expect(status.warnings.join()).toMatch(/hold different records at log entry \d+/);
+  expect(reported(status, 'replicas-differ').find(isForged)).toMatchObject({
+    servers: [expect.any(Number), expect.any(Number)],
+    figures: { sequence: expect.any(Number) },
+  });
   await cluster.settled(3);
   // Nobody was ever told anything wrong, the two rows least of all.
   const records = await client.getr(keys.filter((key) => key !== forged).slice(0, 200));
@@ -374,10 +379,13 @@ test('the scrub of an only copy finds damage that no read meets, in every step',
   await server.ready();
 
   const buckets = [bucket, ...['large', 'vanished'].map((key) => bucketInPool(key, PARAMETERS))];
-  const { warnings } = await cluster.waitForStatus('the three warnings', 60_000, (status) =>
-    buckets.every((one) => status.warnings.join().includes(`records of bucket ${one} on server`)),
-  );
-  expect(warnings.join()).toMatch('the server has the only in-sync copy');
+  const status = await cluster.waitForStatus('the three warnings', 60_000, (now) => {
+    const damaged = reported(now, 'records-damaged').map(({ figures }) => figures['bucket']);
+    return buckets.every((one) => damaged.includes(one));
+  });
+  // Only the words have the flag.
+  const alone = { kind: 'records-damaged', server: 1, bucket, isAlone: true } as const;
+  expect(status.warnings).toContain(problemText(alone, membersOf(status)));
   const page = await (await fetch(`http://${server.ports!.http}/metrics`)).text();
   expect(Number(/^kvs_scrub_snapshot_seconds_max (.*)$/m.exec(page)?.[1])).toBeGreaterThan(0);
 });

@@ -8,6 +8,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { ANY, membersOf, patternOf, reported } from '../../support/reports.js';
 import { SmallDisk } from '../../support/small-disk.js';
 import {
   afterTest,
@@ -36,16 +37,16 @@ testIfPossible(
     for (const key of ['kept', 'deleted']) await client.set(key, 'before');
 
     disk.fill(80 * MiB);
-    const told = await cluster.waitForStatus('three warnings', 20_000, ({ warnings }) => {
-      return warnings.length === 3 && warnings.every((one) => one.startsWith('the disk'));
+    const told = await cluster.waitForStatus('three warnings', 20_000, (now) => {
+      return now.problems.length === 3 && reported(now, 'disk-full').length === 3;
     });
-    expect(told.warnings[0]).toMatch(
-      new RegExp(`^the disk of server .* is nearly full: its ${DEFAULT_BUCKETS} buckets take only`),
-    );
+    expect(told.problems[0]?.facts?.figures).toEqual({ buckets: DEFAULT_BUCKETS });
     const primary = told.members.find(({ primaries }) => primaries > 0)?.member?.address;
+    const facts = { name: 'disk_full', buckets: ANY, led: ANY, servers: [1, 2, 3] } as const;
+    const limit = patternOf({ kind: 'led-buckets-unserved', ...facts }, membersOf(told));
     await says(
       cluster.servers.find(({ listen }) => listen === primary),
-      /^200 ready\n.* take only deletes: the disk of server/,
+      new RegExp(`^200 ready\n${limit}`),
     );
     const refused = client.set('kept', 'after');
     await expect(refused).rejects.toMatchObject({ code: 'DISK_FULL', outcome: 'not-done' });
@@ -148,10 +149,8 @@ testIfPossible(
     const carts = client.namespace('carts');
 
     disk.fill(8 * MiB);
-    await cluster.waitForStatus('a warning', 20_000, ({ warnings }) => {
-      return warnings.some((warning) =>
-        warning.startsWith("the view leader's disk is nearly full"),
-      );
+    await cluster.waitForStatus('a warning', 20_000, (now) => {
+      return reported(now, 'leader-disk-nearly-full').length > 0;
     });
     const removal = client.admin.namespaces.delete('carts');
     await expect(removal).rejects.toMatchObject({ code: 'DISK_FULL', outcome: 'not-done' });
@@ -163,8 +162,8 @@ testIfPossible(
     await carts.set('key', 'value');
 
     disk.empty();
-    await cluster.waitForStatus('no warning about the disk', 20_000, ({ warnings }) => {
-      return warnings.every((warning) => !warning.includes('disk'));
+    await cluster.waitForStatus('no warning about the disk', 20_000, ({ problems }) => {
+      return problems.every(({ facts }) => !/disk|space|irreparable|displaced/.test(facts!.kind));
     });
     expect(await carts.get('key')).not.toBeNull();
     await client.admin.namespaces.delete('carts');

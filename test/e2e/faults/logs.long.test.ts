@@ -6,7 +6,10 @@ import { expect, jest, test } from '@jest/globals';
 
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { BUILD } from '../../../src/core/common/build.js';
+import type { EpochEvent } from '../../../src/core/reports/epoch-event.js';
+import { reasonOf } from '../../../src/core/reports/event-texts.js';
 import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { membersOf, ordinalAt, summaryPatternOf } from '../../support/reports.js';
 import { newCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(300_000);
@@ -44,7 +47,6 @@ test('the logs tell a start, a clean stop, a crash and a lost view leader apart'
   // A stall of the test machine must not add a warning to the logs, which are the subject.
   const cluster = newCluster(temporaryDirectory(), ['--down-after', '10s']);
   const { leader, servers } = cluster;
-  const named = (server: Daemon): string => String.raw`server \d \(${server.lastPorts!.listen}\)`;
   const inSync = () =>
     cluster.waitForStatus('all copies', 60_000, ({ underReplicated, viewChange, members }) => {
       const isHere = members.every(({ member, buckets }) => member?.state === 1 && buckets > 0);
@@ -57,10 +59,15 @@ test('the logs tell a start, a clean stop, a crash and a lost view leader apart'
   await cluster.addServer();
   await cluster.settled(3);
   const [first, second] = servers as [Daemon, Daemon];
+  const whole = await cluster.status();
+  const addresses = membersOf(whole);
+  const ordinalOf = (server: Daemon): number => ordinalAt(whole, server.lastPorts!.listen);
+  const logged = (event: EpochEvent): string => RegExp.escape(reasonOf([event], addresses));
   for (const server of [first, second]) {
-    await logs(leader, `^info ${named(server)} was stopped cleanly`, () => server.stop());
+    const who = { server: ordinalOf(server) };
+    await logs(leader, `^info ${logged({ kind: 'server-stopped', ...who })}`, () => server.stop());
     expect(linesOf(server).at(-1)).toBe('info stopped cleanly');
-    await logs(leader, `^info ${named(server)} is back`, () => start(server));
+    await logs(leader, `^info ${logged({ kind: 'server-back', ...who })}`, () => start(server));
     await inSync();
   }
   await leader.stop();
@@ -77,11 +84,24 @@ test('the logs tell a start, a clean stop, a crash and a lost view leader apart'
   }
 
   // A crash, and then an outage.
-  await logs(leader, `^warn ${named(first)} is down: it crashed or was killed`, () => first.kill());
-  expect((await cluster.status()).warnings.join()).toMatch(new RegExp(`from ${named(first)}`));
-  const outage = await logs(leader, `^error ${DEFAULT_BUCKETS} buckets take no writes`, () =>
-    second.kill(),
+  const crash = { server: ordinalOf(first), cause: 'crashed', silentMs: 0 } as const;
+  await logs(leader, `^warn ${logged({ kind: 'server-down', ...crash })}`, () => first.kill());
+  expect((await cluster.status()).problems).toContainEqual(
+    expect.objectContaining({
+      facts: expect.objectContaining({ kind: 'server-missing', servers: [crash.server] }),
+      summary: expect.stringContaining(first.lastPorts!.listen),
+    }),
   );
+  const readOnly = summaryPatternOf({
+    kind: 'buckets-read-only',
+    buckets: DEFAULT_BUCKETS,
+    servers: [],
+    copies: 1,
+    isCopying: false,
+    replacedInMs: Infinity,
+    degradedInMs: Infinity,
+  });
+  const outage = await logs(leader, `^error ${readOnly}`, () => second.kill());
   const number = /problem=\d+/.exec(outage)![0];
   await logs(leader, `^info resolved .* ${number} `, () => Promise.all([first, second].map(start)));
   await inSync();

@@ -21,9 +21,8 @@ async function foundedTogether(): Promise<LocalCluster> {
     const cluster = newCluster();
     await cluster.start(3);
     await cluster.settled(3);
-    if (cluster.daemons.some((one) => one.logTail().includes('founded with 3 servers'))) {
-      return cluster;
-    }
+    const events = (await cluster.epochs()).flatMap((epoch) => epoch.events);
+    if (events.find(({ kind }) => kind === 'founded')!.figures['count'] === 3) return cluster;
     await killAll(cluster);
   }
 }

@@ -4,6 +4,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { isSlow } from '../../../src/core/view/slow-members.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { reported } from '../../support/reports.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 import { internals } from '../../../src/client/internal.js';
 
@@ -32,9 +33,18 @@ test('writes and reads continue without a stopped secondary that is not down', a
   await client.set('k', 'after');
   expect(Buffer.from((await client.get('k'))?.value ?? '').toString()).toBe('after');
   await waitFor('the mark', 60_000, async () => isSlow(await internals(client).view(), server));
-  const evidence = `server ${server} (${address}) is slow: server`;
-  expect((await cluster.status()).warnings.join('\n')).toContain(evidence);
-  expect(cluster.leader.logTail()).toContain(evidence);
+  const status = await cluster.status();
+  const evidence = { reporter: expect.any(Number), lagMs: expect.any(Number) };
+  const slow = reported(status, 'server-slow').find(({ servers }) => servers[0] === server);
+  expect(slow?.figures).toMatchObject(evidence);
+  expect(status.problems.find(({ facts }) => facts === slow)?.summary).toContain(
+    `${server} (${address})`,
+  );
+  const marking = (await cluster.epochs()).find(({ events }) => {
+    return events.some(({ kind, servers }) => kind === 'server-slow' && servers[0] === server);
+  });
+  expect(marking?.reason).toContain(`${server} (${address})`);
+  expect(cluster.leader.logTail()).toContain(marking!.reason);
 
   daemon.signal('SIGCONT');
   await waitFor('its return', 120_000, async () => {

@@ -5,6 +5,8 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import type { KvsClient } from '../../../src/client/index.js';
+import { explain } from '../../../src/core/reports/problem-texts.js';
+import { patternFrom, reported } from '../../support/reports.js';
 import { SmallDisk } from '../../support/small-disk.js';
 import {
   afterTest,
@@ -69,16 +71,20 @@ test('a drain and a repair that do not fit leave the cluster writable', async ()
     return members.every(({ disk }) => disk!.logBytes <= 128 * MiB);
   });
   for (const disk of disks) disk.fill(200 * MiB);
-  await cluster.waitForStatus('the warning', WAIT_MS, ({ warnings }) => {
-    return warnings.some((text) => text.includes('too full to repair'));
+  await cluster.waitForStatus('the warning', WAIT_MS, (now) => {
+    return reported(now, 'loss-irreparable').length > 0;
   });
   const { stdout } = await cluster.client(['server', 'drain', id, '--dry-run']);
-  expect(stdout.toString()).toMatch(/^warning +\d+ replicas .* do not fit on the disks/m);
+  const shortage = patternFrom((any) => {
+    const facts = { replicas: any, bytes: 1.01 * any * MiB, disks: [] };
+    return explain({ kind: 'copies-do-not-fit', ...facts }, new Map()).summary;
+  });
+  expect(stdout.toString()).toMatch(new RegExp(`^warning +${shortage}`, 'm'));
   await expect(client.admin.servers.drain(id)).rejects.toMatchObject({ code: 'NO_SPACE' });
 
   await cluster.servers[3]!.kill();
   await writeUntil(client, cluster, 'the report of what is left', ({ viewChange }) => {
-    return viewChange!.phase === 'blocked' && viewChange!.waitsFor.includes('do not fit');
+    return viewChange!.phase === 'blocked' && viewChange!.obstacle?.kind === 'copies-do-not-fit';
   });
   for (const disk of disks) disk.empty();
   await writeUntil(client, cluster, 'the repair', (status) => status.underReplicated === 0);
@@ -92,11 +98,10 @@ test.each(['hashed', 'causal'] as const)(
     const disk = await addServer(cluster);
     await cluster.waitForStatus('the plan', WAIT_MS, (now) => now.viewChange!.phase === 'moving');
     disk.fill(280 * MiB);
-    await writeUntil(client, cluster, 'the end of the copy', ({ warnings, members }) => {
-      expect(warnings.join()).not.toContain('is nearly full');
-      return (
-        members.length === 4 && warnings.some((text) => text.includes('no space for its share'))
-      );
+    await writeUntil(client, cluster, 'the end of the copy', (now) => {
+      for (const kind of ['disk-full', 'leader-disk-nearly-full'] as const)
+        expect(reported(now, kind)).toEqual([]);
+      return now.members.length === 4 && reported(now, 'share-displaced').length > 0;
     });
     disk.empty();
     await writeUntil(client, cluster, 'the whole share', ({ warnings, members, viewChange }) => {

@@ -3,6 +3,7 @@ import { cpSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
+import type { ClusterProblem } from '../../../src/client/api/admin.js';
 import {
   type Daemon,
   type LocalCluster,
@@ -43,11 +44,14 @@ export async function start(...daemons: Daemon[]): Promise<void> {
 
 /** Waits until `status` fails, and advises `server resume`. Returns the arguments of that. */
 export async function advisedResume(cluster: LocalCluster): Promise<string[]> {
-  let advice: string | undefined;
+  let advice: readonly string[] | undefined;
   await waitFor('the advice', 90_000, async () => {
     const { code, stdout } = await cluster.client(['status', '-o', 'json']);
-    advice = /`kvs-client (server resume [^`]+)`/.exec(String(stdout))?.[1];
+    const { problems = [] }: { problems?: ClusterProblem[] } = JSON.parse(String(stdout) || '{}');
+    advice = problems
+      .flatMap(({ remedies }) => remedies)
+      .find((words) => words.slice(0, 3).join(' ') === 'kvs-client server resume');
     return code === 5 && advice !== undefined;
   });
-  return advice!.split(' ');
+  return advice!.slice(1);
 }

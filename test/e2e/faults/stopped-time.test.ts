@@ -4,6 +4,7 @@ import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
+import type { ClusterProblem } from '../../../src/client/api/admin.js';
 import type { KvsClient } from '../../../src/client/index.js';
 import { open } from '../../../src/embedded/index.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
@@ -127,11 +128,15 @@ test('a cluster counts a sleep and a stop, except for its leases', async () => {
 
 test('status warns of a server whose clock differs, until it is set', async () => {
   const { cluster, shift } = await shiftedCluster(1);
-  const status = async () => String((await cluster.client(['status', '-o', 'json'])).stdout);
+  const isAhead = async (): Promise<boolean> => {
+    const { stdout } = await cluster.client(['status', '-o', 'json']);
+    const { problems = [] }: { problems?: ClusterProblem[] } = JSON.parse(String(stdout) || '{}');
+    return problems.some(({ kind, figures }) => kind === 'clock-skew' && figures['aheadMs']! > 0);
+  };
   shift('server-1', 1);
-  await waitFor('the warning', 60_000, async () => /clock .* ahead of/.test(await status()));
+  await waitFor('the warning', 60_000, isAhead);
   shift('server-1', 0);
-  await waitFor('its end', 60_000, async () => !/clock .* ahead of/.test(await status()));
+  await waitFor('its end', 60_000, async () => !(await isAhead()));
 });
 
 test('one wrong clock ends no value and no history, and gives no wrong deadline', async () => {

@@ -23,13 +23,24 @@ async function withOneLeft(...options: string[]): Promise<LocalCluster> {
   return cluster;
 }
 
-function logOf({ leader }: LocalCluster): string {
-  return readFileSync(join(leader.directory, 'log'), 'utf8');
+/** Returns the `min-in-sync` that the logged epoch of the founding explains, and its words. */
+async function foundingOf(cluster: LocalCluster): Promise<{ minInSync: unknown; reason: string }> {
+  const { events, reason } = (await cluster.epochs()).find((epoch) =>
+    epoch.events.some(({ kind }) => kind === 'founded'),
+  )!;
+  expect(readFileSync(join(cluster.leader.directory, 'log'), 'utf8')).toContain(reason);
+  return {
+    minInSync: events.find(({ kind }) => kind === 'two-copies')?.figures['minInSync'],
+    reason,
+  };
 }
 
 test('by default, reads continue and writes wait for a second copy', async () => {
   const cluster = await withOneLeft();
-  expect(logOf(cluster)).toMatch(/founded .* writes wait .* settings set min-in-sync=1/);
+  expect(await foundingOf(cluster)).toEqual({
+    minInSync: 2,
+    reason: expect.stringContaining('settings set min-in-sync=1'),
+  });
   expect((await cluster.client(['get', 'a', ...THROUGH_FAULT])).stdout.toString()).toMatch(/^1/);
   expect((await cluster.client(['set', 'a', '2', '--timeout', '1s'])).code).not.toBe(0);
   await cluster.addServer();
@@ -38,7 +49,7 @@ test('by default, reads continue and writes wait for a second copy', async () =>
 
 test('with --min-in-sync 1, writes continue on one copy', async () => {
   const cluster = await withOneLeft('--min-in-sync', '1');
-  expect(logOf(cluster)).toMatch(/founded .* writes continue on one/);
+  expect(await foundingOf(cluster)).toMatchObject({ minInSync: 1 });
   expect((await cluster.client(['set', 'a', '2', ...THROUGH_FAULT])).code).toBe(0);
   expect((await cluster.client(['get', 'a'])).stdout.toString()).toMatch(/^2/);
 });

@@ -4,14 +4,11 @@ import { join } from 'node:path';
 
 import { afterEach, expect, jest, test } from '@jest/globals';
 
-import {
-  type Daemon,
-  type LocalCluster,
-  waitFor,
-} from '../../../src/tools/harness/local-cluster.js';
+import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import type { KvsClient } from '../../../src/client/index.js';
 import { MemberState } from '../../../src/core/view/view.js';
 import { AdvertisedRelay } from '../../../src/tools/harness/relay.js';
+import { ANY, ANY_TEXT, reported, summaryPatternOf } from '../../support/reports.js';
 import { clientOf, newCluster, temporaryDirectory, says } from '../support.js';
 
 jest.setTimeout(180_000);
@@ -39,13 +36,6 @@ async function readAll(client: KvsClient, value: string): Promise<void> {
   expect(values).toEqual(keys.map(() => value));
 }
 
-/** Waits until the status warns of something. */
-async function isWarned(cluster: LocalCluster, pattern: RegExp): Promise<void> {
-  await cluster.waitForStatus(`a warning like ${pattern}`, 60_000, ({ warnings }) =>
-    warnings.some((warning) => pattern.test(warning)),
-  );
-}
-
 function logOf({ directory }: Daemon): string {
   return readFileSync(join(directory, 'log'), 'utf8');
 }
@@ -66,7 +56,15 @@ test('a server whose port refuses connections keeps no bucket to itself (D1, V5)
   await writeAll(client, 'during');
   await readAll(client, 'during');
   const id = deaf.ports?.id ?? '';
-  await isWarned(cluster, new RegExp(`server 4 .*cannot be reached at ${relay.address}`));
+  // Only the words have the flag `isOut`.
+  const facts = { server: 4, why: ANY_TEXT, isOut: true, hasBadCertificate: false };
+  const out = summaryPatternOf(
+    { kind: 'server-unreachable', ...facts, buckets: 0, allBuckets: ANY },
+    new Map([[4, { address: relay.address }]]),
+  );
+  await cluster.waitForStatus('the unreachable server', 60_000, ({ problems }) => {
+    return problems.some(({ summary }) => new RegExp(out).test(summary));
+  });
   await says(deaf, /^503 not ready: the view leader considers this server down/);
   const { stdout } = await cluster.client(['members', '-o', 'wide']);
   expect(stdout.toString()).toMatch(new RegExp(`${id} .*unreachable`));
@@ -145,7 +143,9 @@ test.each([
   const [dead] = cluster.servers;
   await dead?.kill();
   await writeAll(client, 'alone');
-  await isWarned(cluster, /take writes with fewer in-sync replicas than --min-in-sync/);
+  await cluster.waitForStatus('the lower floor', 60_000, (now) => {
+    return reported(now, 'buckets-degraded').length > 0;
+  });
   await readAll(client, 'alone');
 
   dead?.spawn();

@@ -16,6 +16,14 @@ import { type ConnectOptions, connect } from '../../../src/client/index.js';
 import { insecure } from '../../../src/tools/harness/grpc-js.js';
 import { LeaderServiceClient } from '../../../src/wire/gen/kvs/v1/leader.js';
 import {
+  ANY,
+  ANY_TEXT,
+  membersOf,
+  ordinalAt,
+  patternOf,
+  summaryPatternOf,
+} from '../../support/reports.js';
+import {
   afterTest,
   clientOf,
   newCluster,
@@ -29,6 +37,11 @@ import { startWithFixedRoles, sumOf } from '../monitoring/support.js';
 jest.setTimeout(180_000);
 
 const TIMEOUT_MS = 2000;
+const ALL = { buckets: DEFAULT_BUCKETS } as const;
+
+function like(...parts: string[]): RegExp {
+  return new RegExp(parts.join('[^]*'));
+}
 
 /** What `kvs-client status` prints. It runs in this process, which is faster. */
 async function status(...target: string[]): Promise<string> {
@@ -74,7 +87,7 @@ test('addresses that are of no use, and what is there instead', async () => {
     [{ addresses: 'nowhere.invalid' }, /the name in nowhere.invalid:7400 was not found; correct/],
     [
       { addresses: web },
-      new RegExp(`${web} is the HTTP port of a kvs view leader; .* is ${leader}`),
+      new RegExp(`${web}: this is the HTTP port of a kvs view leader; .* is ${leader}`),
     ],
     [
       { gateways: leader },
@@ -84,7 +97,7 @@ test('addresses that are of no use, and what is there instead', async () => {
     // Known too late to be told at the connection.
     [
       { addresses: leader, gateways: web },
-      new RegExp(`^UNAVAILABLE: .*${web} is the HTTP port of a kvs view leader`),
+      new RegExp(`^UNAVAILABLE: .*${web}: this is the HTTP port of a kvs view leader`),
       'get',
     ],
     [
@@ -108,15 +121,19 @@ test('a cluster without servers, with too few, and with one that is refused', as
   leader.spawn();
   await leader.ready();
   const target = ['--leader', leader.listen];
-  expect(await status(...target)).toMatch(/not founded: no server has registered[^]*start servers/);
-  await says(leader, /^200 ready\nno server has registered/);
+  const noServers = patternOf({ kind: 'no-servers' });
+  expect(await status(...target)).toMatch(like('not founded: no server has registered', noServers));
+  await says(leader, like(`^200 ready\n${noServers}`));
   expect(await errorOf({ addresses: leader.listen })).toMatch(
     /not founded yet: no server has registered; start servers/,
   );
 
   await cluster.addServer();
   await cluster.settled(1);
-  expect(await status(...target)).toMatch(/fewer replicas than the 3 wanted[^]*start 2 more/);
+  const counts = { wanted: 3, present: 1, drained: 0, minInSync: 2, servers: [], mayLower: true };
+  expect(await status(...target)).toMatch(
+    like(patternOf({ kind: 'too-few-servers', ...ALL, ...counts })),
+  );
   await says(cluster.servers[0], /^200 ready/);
   expect(await errorOf({ addresses: leader.listen, timeoutMs: 20_000 })).toBe('');
 
@@ -132,10 +149,10 @@ test('a cluster without servers, with too few, and with one that is refused', as
   };
   const request = { ...stranger, clusterId: 'another', epoch: 0, start: 1, view: undefined };
   await new Promise((resolve) => client.register(request, resolve));
-  expect(await status(...target)).toMatch(
-    /at 127.0.0.1:9 was refused \d+ s ago: .*cluster another/,
-  );
-  await says(leader, /^200 ready\n[^]*at 127.0.0.1:9 was refused/);
+  const why = `${ANY_TEXT}cluster another`;
+  const refused = patternOf({ kind: 'server-refused', name: stranger.address, agoMs: ANY, why });
+  expect(await status(...target)).toMatch(like(refused));
+  await says(leader, like('^200 ready\n', refused));
   expect(await errorOf({ addresses: leader.listen })).toBe('');
 });
 
@@ -163,34 +180,53 @@ test('a cluster that loses most servers, then all', async () => {
   const [one, two, three] = cluster.servers;
   const target = { addresses: cluster.leaderAddress };
   for (const server of cluster.servers) await says(server, /^200 ready\n$/);
+  const whole = await cluster.status();
+  const members = membersOf(whole);
+  const [first, second, third] = cluster.servers.map(({ listen }) => ordinalAt(whole, listen)) as [
+    number,
+    number,
+    number,
+  ];
   await three?.kill();
   expect(await errorOf({ ...target, timeoutMs: 20_000 })).toBe('');
   await says(one, /^200 ready\n$/);
-  await says(cluster.leader, /^200 ready\n[^]*no heartbeat from server \d/);
-  expect(await status('--leader', target.addresses)).toMatch(/no heartbeat from server \d/);
+  const outlook = { replacedInMs: Infinity, isIrreplaceable: true, removal: 'nothing' } as const;
+  const missing = summaryPatternOf(
+    { kind: 'server-missing', server: third, silentMs: ANY, ...outlook },
+    members,
+  );
+  await says(cluster.leader, like('^200 ready\n', missing));
+  expect(await status('--leader', target.addresses)).toMatch(like(missing));
 
   await two?.kill();
+  const unserved = { name: 'too_few_replicas', led: DEFAULT_BUCKETS, servers: [] } as const;
   await says(
     one,
-    new RegExp(
-      `^200 ready\n${DEFAULT_BUCKETS} of the ${DEFAULT_BUCKETS} buckets .* take no writes: there are too few in-sync`,
-    ),
+    like(`^200 ready\n${patternOf({ kind: 'led-buckets-unserved', ...ALL, ...unserved })}`),
   );
   expect(await errorOf(target)).toMatch(
     /^NOT_ENOUGH_REPLICAS: .*1 of 3 in sync, 2 needed; down: server \d, \d; start the missing/,
   );
+  const readOnly = (await cluster.status()).problems.find(
+    ({ facts }) => facts?.kind === 'buckets-read-only',
+  );
+  expect(readOnly?.facts?.servers).toEqual([second, third].toSorted());
   expect(await status('--leader', target.addresses)).toMatch(
-    new RegExp(
-      `${count(DEFAULT_BUCKETS)} buckets without writes[^]*${count(DEFAULT_BUCKETS)} of ` +
-        `${count(DEFAULT_BUCKETS)} buckets can be read, 0 take[^]*they wait for servers`,
+    like(
+      `${count(DEFAULT_BUCKETS)} buckets without writes`,
+      `${count(DEFAULT_BUCKETS)} of ${count(DEFAULT_BUCKETS)} buckets can be read, 0 take`,
+      // The first step names the servers.
+      RegExp.escape(readOnly!.steps[0]!),
     ),
   );
 
   await one?.kill();
+  const standIns = { sealedBuckets: 0, standIns: [] };
+  const dead = patternOf({ kind: 'buckets-dead', ...ALL, servers: [first], ...standIns }, members);
   await waitFor('the last server to count as silent', 30_000, async () => {
-    return /no server is up[^]*no live replica/.test(await status('--leader', target.addresses));
+    return like('no server is up', dead).test(await status('--leader', target.addresses));
   });
-  await says(cluster.leader, /^200 ready\n[^]*no live replica/);
+  await says(cluster.leader, like('^200 ready\n', dead));
   expect(await errorOf(target, 'get')).toMatch(/^UNAVAILABLE: no answer in time: .*refused at/);
 });
 
@@ -199,24 +235,32 @@ test('a cluster that loses its view leader: any server stands in for it', async 
   const [one, two, three] = cluster.servers;
   const { leaderAddress: leader } = cluster;
   for (const server of cluster.servers) await says(server, /^200 ready\n$/);
+  const whole = await cluster.status();
+  const [members, third] = [membersOf(whole), ordinalAt(whole, three!.listen)];
   await cluster.leader.kill();
-  await says(
-    one,
-    /^200 ready\nthe view leader does not answer \(.*: no other server can take over/,
-  );
+  await says(one, like(`^200 ready\n${patternOf({ kind: 'leader-unheard', why: ANY_TEXT })}`));
   expect(await errorOf({ addresses: leader })).toMatch(
     /connection refused at .*address of a running view leader or server/,
   );
   const known = `${leader},${one?.listen}`;
   expect(await errorOf({ addresses: known, timeoutMs: 20_000 })).toBe('');
+  const silent = { why: `does not answer: ${ANY_TEXT}`, isServing: true, isOfStore: false };
   expect(await status('--leader', known)).toMatch(
-    /3 up[^]*all buckets take reads and writes[^]*does not answer: .*start the view leader[^]*code 0/,
+    like(
+      '3 up',
+      'all buckets take reads and writes',
+      patternOf({ kind: 'leader-silent', ...silent }),
+      'code 0',
+    ),
   );
 
   // Nothing takes over from a server that ends now, whether it was the primary or a secondary.
   await three?.kill();
-  const gone =
-    /(?:buckets .* are unavailable:|neither the view leader nor) server \d \(127\.0\.0\.1:/;
+  const facts = { name: 'no_lease', buckets: ANY, led: ANY, servers: [third] } as const;
+  const unserved = patternOf({ kind: 'led-buckets-unserved', ...facts }, members);
+  const gone = like(
+    `${unserved}|${patternOf({ kind: 'peers-unheard', servers: [third] }, members)}`,
+  );
   await waitFor('a server to name the one that is gone', 30_000, async () => {
     const told = await Promise.all([one, two].map((server) => readyz(server?.ports?.http)));
     return (
@@ -225,7 +269,12 @@ test('a cluster that loses its view leader: any server stands in for it', async 
   });
   expect(await errorOf({ addresses: known }, 'get')).toMatch(/^UNAVAILABLE: no/);
   expect(await status('--leader', known)).toMatch(
-    /last known view[^]*2 up, 1 down[^]*a client was refused: UNAVAILABLE[^]*exit code 5/,
+    like(
+      'last known view',
+      '2 up, 1 down',
+      patternOf({ kind: 'client-refused', why: 'UNAVAILABLE' }),
+      'exit code 5',
+    ),
   );
 });
 
@@ -237,10 +286,17 @@ test('a log that commits nothing, although the view leader misses no server', as
   stopped.signal('SIGSTOP');
   // The entry stays in the log if the client gives up.
   const write = client.set('k', 'w').catch(() => undefined);
-  const warning =
-    `${DEFAULT_BUCKETS} buckets of the primary, server \\d \\(${primary.listen}\\), commit no ` +
-    `writes: buckets 0-${DEFAULT_BUCKETS - 1} .* waits for server \\d \\(${stopped.listen}\\);`;
-  await cluster.waitForStatus('the stall', 120_000, ({ stalled }) => stalled === DEFAULT_BUCKETS);
+  const now = await cluster.waitForStatus(
+    'the stall',
+    120_000,
+    ({ stalled }) => stalled === DEFAULT_BUCKETS,
+  );
+  const ids = Array.from({ length: DEFAULT_BUCKETS }, (_, at) => at);
+  const who = { server: ordinalAt(now, primary.listen), servers: [ordinalAt(now, stopped.listen)] };
+  const warning = patternOf(
+    { kind: 'commits-stalled', ids, ...who, stalledMs: ANY },
+    membersOf(now),
+  );
   expect(await status('--leader', cluster.leaderAddress)).toMatch(
     new RegExp(`${warning}[^]*exit code 5`),
   );

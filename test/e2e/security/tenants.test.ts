@@ -254,12 +254,36 @@ test('a tenant sees its own namespaces and counts, and no totals', async () => {
   expect(await admin.status()).toMatchObject({
     namespaces: [{ name: 'own' }],
     servers: [{ records: 0, bytes: 0 }],
+    problems: [],
+    warnings: [],
+    events: [],
   });
   expect(await (await clientOf(tokens.guest)).admin.status()).toMatchObject({
     records: 0,
     namespaces: [],
   });
   expect(await outcome(admin.shards.list())).toBe('NOT_ALLOWED');
+});
+
+test('the library gives an administrator the problems and the events as values', async () => {
+  const { problems, warnings, events } = await secure.kvs.admin.status();
+  const namespace = FOREIGN[0]!;
+  expect(problems.filter(({ kind }) => kind === 'quota')).toEqual([
+    {
+      kind: 'quota',
+      severity: 'warning',
+      servers: [],
+      namespace,
+      user: null,
+      figures: { bytes: expect.any(Number), maxBytes: QUOTA },
+      remedies: [['kvs-client', 'namespace', 'set', namespace, '--max-size', '7MiB']],
+      text: expect.stringContaining(namespace),
+    },
+  ]);
+  expect(warnings).toEqual(problems.map(({ text }) => text));
+  expect(events).toEqual([
+    { kind: 'token-created', servers: [], namespace: null, user: 'canary-user', figures: {} },
+  ]);
 });
 
 test('the namespace of another is refused like one that does not exist', async () => {

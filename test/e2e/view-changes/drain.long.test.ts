@@ -19,7 +19,7 @@ test('a drain waits for a dead holder until it is removed, and then the server m
 
   await client.admin.servers.drain(id);
   await cluster.waitForStatus('the wait for the holder', WAIT_MS, ({ viewChange }) => {
-    return viewChange!.waitsFor.includes(' is down; ');
+    return viewChange!.obstacle?.kind === 'awaits-servers';
   });
   const { stdout } = await cluster.client(['server', 'drain', id, '--no-wait']);
   expect(stdout.toString()).toContain('is draining');

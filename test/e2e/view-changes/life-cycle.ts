@@ -211,12 +211,13 @@ export async function checkWay({ ends, waits, take }: Way): Promise<void> {
   );
   await waitFor('free space', WAIT_MS, async () => (await stored()).every((count) => count === 0));
 
-  const { members, warnings } = await cluster.settled(running.length);
+  const { members, problems, warnings } = await cluster.settled(running.length);
   const member = members.find((one) => one.member?.id === departure.id)!.member!;
   expect(stageOf(member)).toBe(ends);
   const { servers } = await kvs.admin.status();
   expect(servers.find(({ id }) => id === member.id)?.state).toBe(ends);
-  expect(JSON.stringify(warnings)).not.toMatch(
-    new RegExp(`${member.id}|server ${member.ordinal}\\b`),
-  );
+  expect(problems.flatMap(({ facts }) => facts!.servers)).not.toContain(member.ordinal);
+  // The words name further servers, such as the full ones of a move.
+  expect(warnings.join()).not.toContain(member.id);
+  expect(warnings.join()).not.toContain(`${member.ordinal} (${member.address})`);
 }

@@ -2,6 +2,7 @@
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
+import { ANY, patternOf } from '../../support/reports.js';
 import { Writers } from '../writers.js';
 import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
 
@@ -45,7 +46,9 @@ describe('kvs-client', () => {
     });
     const paused = await told('rebalance', 'status');
     expect(paused).toMatchObject({ phase: 'moving', paused: true, moved: 0, eta: null });
-    expect(paused['waits_for']).toMatch(/paused: \d+ buckets stay/);
+    expect(paused['waits_for']).toMatch(
+      new RegExp(patternOf({ kind: 'rebalance-paused', buckets: ANY })),
+    );
     await told('settings', 'set', 'rebalance-rate=0');
     expect(await told('rebalance', 'resume')).toMatchObject({ paused: false });
     const done = await cluster.settled(4);

@@ -11,6 +11,7 @@ import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { freePorts, output } from '../../../src/tools/harness/spawned.js';
 import { isLive } from '../../../src/transport/discovery/liveness.js';
+import { reported } from '../../support/reports.js';
 import { afterTest, temporaryDirectory } from '../support.js';
 import { describeWith } from './shared.js';
 
@@ -170,8 +171,8 @@ describeWith('etcd')('standby view leaders', () => {
     expect(await drained).toContain('is drained');
 
     await (await successorOf(active, 2)).kill();
-    await cluster.waitForStatus('a warning', WAIT_MS, ({ warnings }) => {
-      return warnings.some((warning) => warning.includes('no standby'));
+    await cluster.waitForStatus('a warning', WAIT_MS, (status) => {
+      return reported(status, 'no-standby').length > 0;
     });
     await load.continues();
     await load.stop();

@@ -83,9 +83,11 @@ test.each(SEEDS)('a quota holds through a crash and a move of data (seed %d)', (
   weather.heal();
   weather.pass(5000);
   load.expectFull();
-  const { namespaces, warnings } = world.leader.tenure!.leader.status(world.clock.now);
+  const { namespaces, problems } = world.leader.tenure!.leader.status(world.clock.now);
   expect(namespaces[0]).toMatchObject({ bytes: load.bytes, maxBytes: QUOTA });
-  expect(warnings.join()).toContain('namespace default is full');
+  expect(problems).toContainEqual(
+    expect.objectContaining({ kind: 'quota', namespace: 'default', isFull: true }),
+  );
 });
 
 test.each(SEEDS)('writes stop and resume without a view leader (seed %d)', (seed) => {
