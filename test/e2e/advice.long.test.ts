@@ -89,6 +89,7 @@ function awaited(server: number, replacedInMs: number): string {
   return patternOf({ kind: 'awaits-servers', servers: [server], ...outlook }, MEMBERS);
 }
 
+/** By default, the last of three copies takes no writes, however long the others stay away. */
 const READ_ONLY = patternOf(
   {
     kind: 'buckets-read-only',
@@ -97,7 +98,7 @@ const READ_ONLY = patternOf(
     copies: 1,
     isCopying: false,
     replacedInMs: Infinity,
-    degradedInMs: ANY,
+    degradedInMs: Infinity,
   },
   MEMBERS,
 );
