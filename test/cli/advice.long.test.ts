@@ -12,7 +12,9 @@ import { addCommands, processSurroundings } from '../../src/cli/client/client-ma
 import { makeProgram } from '../../src/cli/options.js';
 import { wordsOf } from '../../src/cli/shell/words.js';
 import { childOf } from '../../src/cli/usage.js';
+import { explain } from '../../src/core/reports/problem-texts.js';
 import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
+import { PROBLEMS } from '../core/reports/problem-samples.js';
 import { kvsClient } from './support.js';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
@@ -119,6 +121,14 @@ describe('the pages for operators', () => {
     ['kvs-server', '--leader=a --recover', '--recover'],
   ])('could not have `%s %s`', (program, line, word) => {
     expect(unknownIn(program, wordsOf(line))).toEqual([word]);
+  });
+
+  test('and the remedies of problems have only commands and options that exist', () => {
+    const remedies = PROBLEMS.flatMap(({ problem }) => explain(problem, new Map()).commands);
+    expect(remedies).not.toEqual([]);
+    for (const [program, ...words] of remedies) {
+      expect([words, unknownIn(program!, words)]).toEqual([words, []]);
+    }
   });
 
   test.each(pages)('%s has commands, and they and their options exist', (page) => {
