@@ -18,7 +18,7 @@ test('every kind has a sample', () => {
   expect(Array.from(sampled).toSorted()).toEqual(kindsIn('event-texts.ts'));
 });
 
-describe.each(EVENTS)('$event.kind, sample %#,', ({ event, logged, shown, plural }) => {
+describe.each(EVENTS)('$event.kind, sample $#,', ({ event, logged, shown, plural }) => {
   test('has its words in the log and in the console', () => {
     expect(reasonOf([event], NONE)).toBe(logged);
     expect(eventSentence(event, 'server 1', 1)).toBe(shown);

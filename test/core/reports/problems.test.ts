@@ -18,7 +18,7 @@ test('every kind has a sample', () => {
   expect(Array.from(sampled).toSorted()).toEqual(kindsIn('problem-texts.ts'));
 });
 
-test.each(PROBLEMS)('the words and commands of $problem.kind, sample %#', ({ problem, text }) => {
+test.each(PROBLEMS)('the words and commands of $problem.kind, sample $#', ({ problem, text }) => {
   const members = ['server-unreachable', 'link-cut'].includes(problem.kind) ? MEMBERS : new Map();
   expect(problemText(problem, members)).toBe(text);
   const remedies = explain(problem, members).commands.map(([program, ...words]) =>

@@ -99,8 +99,8 @@ test.each(['hashed', 'causal'] as const)(
     await cluster.waitForStatus('the plan', WAIT_MS, (now) => now.viewChange!.phase === 'moving');
     disk.fill(280 * MiB);
     await writeUntil(client, cluster, 'the end of the copy', (now) => {
-      for (const kind of ['disk-full', 'leader-disk-nearly-full'] as const)
-        expect(reported(now, kind)).toEqual([]);
+      expect(reported(now, 'disk-full')).toEqual([]);
+      expect(reported(now, 'leader-disk-nearly-full')).toEqual([]);
       return now.members.length === 4 && reported(now, 'share-displaced').length > 0;
     });
     disk.empty();

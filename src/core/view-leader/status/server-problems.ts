@@ -75,17 +75,18 @@ export function worstSkew(skews: readonly { server: Ordinal; aheadMs: number }[]
   return all.slice(0, 1).map((worst) => ({ kind: 'clock-skew', ...worst, count: all.length }));
 }
 
+function shareProblem({ resource: name, user, percent }: Usage, server?: Ordinal): Problem {
+  return { kind: 'shared-resource', name, user, percent, ...(server && { server }) };
+}
+
 /** Finds the resources of which a user has nearly used up its share (R2). */
 export function fullShares(cluster: ClusterCondition): Problem[] {
-  const problemOf = ({ resource: name, user, percent }: Usage, server?: Ordinal): Problem => {
-    return { kind: 'shared-resource', name, user, percent, ...(server && { server }) };
-  };
   const ofServers = liveReports(cluster).flatMap(([server, { usages }]) => {
     // Several logs of a server may report the same.
     const distinct = new Map(usages.map((usage) => [JSON.stringify(usage), usage]));
-    return Array.from(distinct.values(), (usage) => problemOf(usage, server));
+    return Array.from(distinct.values(), (usage) => shareProblem(usage, server));
   });
-  return [...ofServers, ...cluster.observed.usages.map((usage) => problemOf(usage))];
+  return [...ofServers, ...cluster.observed.usages.map((usage) => shareProblem(usage))];
 }
 
 /** Finds the live servers that keep a copy for its lost keys (M2). */
