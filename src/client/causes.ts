@@ -1,5 +1,5 @@
 import { leaderCommand } from '../transport/address.js';
-import { NO_ANSWER, NOT_SERVED } from '../transport/grpc/call-error.js';
+import { NO_ANSWER, NO_PONG, NOT_SERVED } from '../transport/grpc/call-error.js';
 
 /** Why an address cannot be used, and how to correct that. */
 export interface Cause {
@@ -7,7 +7,7 @@ export interface Cause {
   readonly hint: string;
 }
 
-type Row = readonly [RegExp, (address: string) => string, hint: string, own?: string];
+type Row = readonly [RegExp, (address: string) => string, hint: string, ...own: string[]];
 
 /** Describes a view without buckets. `servers`: number of registered servers. */
 export function unfounded(servers: number): Cause {
@@ -75,6 +75,7 @@ const ROWS: readonly Row[] = [
     (address) => `no answer from ${address}`,
     'check that the process runs and has CPU time, and that no firewall drops packets',
     NO_ANSWER,
+    NO_PONG,
   ],
 ];
 
@@ -88,7 +89,9 @@ export function causeOf(
   hasTls = false,
   isRelayed = false,
 ): Cause {
-  const row = ROWS.find(([text, , , own]) => text.test(details) || (own && details.endsWith(own)));
+  const row = ROWS.find(
+    ([text, , , ...own]) => text.test(details) || own.some((end) => details.endsWith(end)),
+  );
   if (row === undefined) return { what: `${address}: ${details}`, hint: '' };
   const [, what, hint] = row;
   const refused = /ECONNREFUSED (\S+:\d+)/.exec(details)?.[1];

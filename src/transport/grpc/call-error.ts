@@ -41,6 +41,7 @@ export const LEADER_FIELD = 'kvs-leader';
 
 /** Why a call has failed, if neither the system nor the peer has given a reason. */
 export const NO_ANSWER = 'no answer in time';
+export const NO_PONG = 'no answer to a ping';
 export const NOT_SERVED = 'the requested gRPC method is not served here';
 
 /** Statuses that only a process sends which has not carried out the request. */

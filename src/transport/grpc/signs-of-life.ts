@@ -1,6 +1,6 @@
 // A route works while bytes of an answer arrive. A proxy answers the PING frames of HTTP/2 itself,
 // so our pings are messages of the call (docs/internals/http2.md, "Signs of life").
-import { NO_ANSWER } from './call-error.js';
+import { NO_PONG } from './call-error.js';
 import { Buffer } from 'node:buffer';
 
 import { clock, type Timer } from '../../runtime/clock.js';
@@ -164,7 +164,7 @@ export class Pinger {
       // The answer may have arrived already if only the event loop is late.
       clock.setImmediate(() => {
         if (this.heardMs >= this.pingedMs || this.isStopped) return;
-        if (isOver) callbacks.onDead(NO_ANSWER);
+        if (isOver) callbacks.onDead(NO_PONG);
         else callbacks.onSilent?.();
       });
     } else if (callbacks.isPolled()) {
