@@ -140,14 +140,6 @@ function smallShards({ view, observed }: ClusterCondition): Problem | null {
 export function riskOf(cluster: ClusterCondition): Risk | null {
   if (cluster.view.members.size < 2) return null;
   const rows = cluster.logsThatAre('serving', 'degraded');
-  const mostOfOne = (affected: readonly LogRow[]): number => {
-    const buckets = new Map<Ordinal, number>();
-    for (const row of affected) {
-      for (const one of row.replicas)
-        buckets.set(one, (buckets.get(one) ?? 0) + row.buckets.length);
-    }
-    return Math.max(0, ...buckets.values());
-  };
   const alone = mostOfOne(rows.filter(({ replicas }) => replicas.length === 1));
   if (alone > 0) return { kind: 'one-copy', buckets: alone };
   const tight = rows.filter(({ replicas, floor }) => replicas.length === floor);
@@ -155,6 +147,15 @@ export function riskOf(cluster: ClusterCondition): Risk | null {
   const { floors } = cluster.observed.failover;
   const waitMs = tight.every((row) => floors.mayFall(row)) ? floors.waitMs : Infinity;
   return { kind: 'no-spare-copy', buckets: mostOfOne(tight), waitMs };
+}
+
+/** Returns the most buckets of these logs that one server has. */
+function mostOfOne(rows: readonly LogRow[]): number {
+  const buckets = new Map<Ordinal, number>();
+  for (const row of rows) {
+    for (const one of row.replicas) buckets.set(one, (buckets.get(one) ?? 0) + row.buckets.length);
+  }
+  return Math.max(0, ...buckets.values());
 }
 
 function mostReplicas(view: View): number {
