@@ -227,7 +227,7 @@ export function stateInView(member: Member | NonNullable<MemberStatus['member']>
 export function factsOf(facts: Facts | undefined): ReportedFacts {
   const { kind = 'other', servers = [], figures = {}, names = {} } = facts ?? {};
   const { namespace = null, user } = names;
-  return { kind, servers, namespace, user: user || null, figures };
+  return { kind, servers, namespace, user: user || null, figures, names };
 }
 
 export function problemOf(problem: Problem): ClusterProblem {

@@ -57,7 +57,8 @@ export class ServerReadiness {
     const obstacles = this.obstacles();
     for (const [key, level, reason, afterMs = 0] of obstacles) {
       const text = `not ready, because ${reason}`;
-      symptoms.push({ key, cause: key, level, afterMs, text, summary: text });
+      const cause = key === 'start' ? this.gate.cause : key === 'disk' ? key : text;
+      symptoms.push({ key, cause, level, afterMs, text, summary: text });
     }
     this.problems.update(symptoms);
     return {

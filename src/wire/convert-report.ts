@@ -4,14 +4,19 @@ import { type Problem, severityOf } from '../core/reports/problem.js';
 import type { Members } from '../core/reports/words.js';
 import type * as wire from './gen/kvs/v1/leader.js';
 
-/** Leaves out flags, other lists, and times that never come. Only the words show those. */
+/** Flags become 0 or 1. Leaves out other lists, and times that never come. */
 export function factsToWire(report: Problem | EpochEvent): wire.Facts {
-  const { kind, server, peer, servers = [], ...rest } = report as Record<string, unknown>;
+  const { kind, server, peer, lost, servers, ...rest } = report as Record<string, unknown>;
+  const short = 'disks' in report ? report.disks.map((disk) => disk.server) : [];
+  const facts = Object.entries(rest).map(([name, one]) => [
+    name,
+    typeof one === 'boolean' ? +one : one,
+  ]);
   const those = <T>(is: (value: unknown) => boolean): Record<string, T> =>
-    Object.fromEntries(Object.entries(rest).filter(([, value]) => is(value))) as Record<string, T>;
+    Object.fromEntries(facts.filter(([, value]) => is(value))) as Record<string, T>;
   return {
     kind: kind as string,
-    servers: [server, peer, servers].flat().filter((one) => typeof one === 'number'),
+    servers: [server, peer, lost, servers, short].flat().filter((one) => typeof one === 'number'),
     figures: those(Number.isFinite),
     names: those((value) => typeof value === 'string'),
   };

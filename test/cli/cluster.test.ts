@@ -228,7 +228,14 @@ describe('status', () => {
 
   test('shows the warnings of a view leader that sends no problems', async () => {
     const { stdout } = await kvsClient(['status', '-o', 'json'], { status });
-    const facts = { kind: 'other', servers: [], namespace: null, user: null, figures: {} };
+    const facts = {
+      kind: 'other',
+      servers: [],
+      namespace: null,
+      user: null,
+      figures: {},
+      names: {},
+    };
     const [text] = status.warnings;
     const { problems, warnings, events } = JSON.parse(stdout);
     expect(problems).toEqual([{ ...facts, severity: 'warning', remedies: [], text }]);
@@ -255,14 +262,21 @@ describe('status', () => {
       const shown = JSON.parse((await kvsClient([...flags, 'status', '-o', 'json'], fakes)).stdout);
       const none = { namespace: null, user: null };
       expect(shown.events).toEqual([
-        { kind: 'server-down', servers: [2], ...none, figures: { silentMs: 1200 } },
+        {
+          kind: 'server-down',
+          servers: [2],
+          ...none,
+          figures: { silentMs: 1200 },
+          names: { cause: 'silent' },
+        },
       ]);
       expect(shown.problems).toEqual([
         {
           kind: 'server-missing',
           servers: [2],
           ...none,
-          figures: { silentMs: 5000 },
+          figures: { silentMs: 5000, isIrreplaceable: 1 },
+          names: { removal: 'nothing' },
           severity: 'warning',
           remedies: [remove.split(' ')],
           text: shown.warnings[0],
@@ -272,6 +286,7 @@ describe('status', () => {
           servers: [],
           ...none,
           figures: {},
+          names: {},
           severity: 'critical',
           remedies: [start.split(' ')],
           text: shown.warnings[1],

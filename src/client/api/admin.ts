@@ -411,8 +411,10 @@ export interface ReportedFacts {
   readonly namespace: string | null;
   /** The user that it concerns, if any. */
   readonly user: string | null;
-  /** Counts, sizes and times, such as `buckets`, `bytes` and `silentMs`. */
+  /** Counts, sizes and times, such as `buckets`, `bytes` and `silentMs`. Flags are 0 or 1. */
   readonly figures: Readonly<Record<string, number>>;
+  /** Facts that are text, such as the `cause` of `server-down`. */
+  readonly names: Readonly<Record<string, string>>;
 }
 
 /** Something that needs the attention of an operator. */

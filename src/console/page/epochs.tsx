@@ -73,8 +73,8 @@ export function EventList(props: {
           <span data-first-epoch={epoch}>
             This list begins with epoch {epoch}, at {clockTime(atMs)}.
           </span>{' '}
-          A view leader keeps its newest {count(MOST)} epochs in memory. Earlier ones are in the
-          logs of the view leaders.
+          A view leader keeps at most {count(MOST)} epochs in memory. Earlier ones are in the logs
+          of the view leaders.
         </Note>
       )}
     </>

@@ -1,5 +1,5 @@
 // The bucket allocator of the distributed hash table (DHT): it decides which servers should hold
-// each bucket. The view leader's `Planner` calls it, and then moves the data.
+// each bucket. The view leader's `HomeTables` calls it, and its `Planner` moves the data.
 import type { Ordinal } from '../common/ids.js';
 import type { PlacementParameters, PlacementTable } from './placement.js';
 import { placeByModulo } from './modulo.js';

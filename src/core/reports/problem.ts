@@ -55,7 +55,7 @@ type MissingCopies =
   | Of<'too-few-servers', Servers & Buckets & TooFew>
   | Of<'shards-small', { shards: readonly number[]; least: number; waitMs: number }>
   | Of<'buckets-dead', Servers & Buckets & StandIns>
-  // Only logs have these two, because the status has their counts.
+  // These two are only in the log output, because the status has their counts.
   | Of<'buckets-unavailable' | 'buckets-under-replicated', Buckets>
   | Of<'log-unverified', Server & Servers>
   | Of<'buckets-read-only', Servers & Buckets & Copying & ReadOnlyUntil>
@@ -151,6 +151,9 @@ const CRITICAL: ReadonlySet<Problem['kind']> = new Set([
   'writes-missing',
   'copies-outdated',
   'no-servers',
+  'shards-lack-servers',
+  'shards-not-seeded',
+  'shard-empty',
   'buckets-dead',
   'log-unverified',
   'buckets-read-only',

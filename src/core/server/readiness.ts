@@ -108,6 +108,8 @@ export function silenceOf(server: ServerFacts, now: number): Problem[] {
  * Later failures of others do not count, because a load balancer would then remove all servers.
  */
 export class StartGate {
+  /** What the last `obstacle` was about, without its figures. */
+  cause = '';
   private isOpen = false;
 
   /** Returns what the server waits for, or ''. */
@@ -115,17 +117,21 @@ export class StartGate {
     const { view, self } = server;
     if (!isUp(view, self) || isSlow(view, self)) this.isOpen = false;
     if (this.isOpen) return '';
+    this.cause = 'view';
     if (!view.members.has(self))
       return 'it started, and has not yet received the cluster configuration';
     const cause = isSlow(view, self) ? 'it is slow' : 'it started';
     const behind = bucketsBehind(server);
+    this.cause = `${cause} behind`;
     if (behind > 0) return `${cause}, and still has to catch up with ${behind} buckets`;
     const short = bucketsShort(server);
+    this.cause = `${cause} short`;
     if (short > 0) {
       const risk = 'so it is not yet safe to stop another server';
       return `${cause}, and ${short} buckets (groups of keys) still need a copy, ${risk}`;
     }
     const link = silentLink(server, -Infinity);
+    this.cause = `${cause} ${link?.join()}`;
     if (link !== null) return `${cause}, and servers ${link.join(' and ')} cannot reach each other`;
     this.isOpen = isUp(view, self) && view.rows.some(({ replicas }) => replicas.includes(self));
     return '';

@@ -35,7 +35,7 @@ export type NewLog = Omit<LogRow, 'log' | 'epoch' | 'ending'>;
 
 /**
  * The next view while it is being made: the present one and what changed since. Readers see the
- * changes at once; `publish` makes one epoch of them.
+ * changes at once; `makeEpoch` makes one epoch of them.
  */
 export class NextView {
   /** Last epoch in which each server completed or lost a copy, since this process runs. */
@@ -43,7 +43,7 @@ export class NextView {
   /** The newest mark of each log, also of those that are ending. The view may have older ones. */
   readonly marks = new Map<LogId, Term>();
   readonly recent: RecentEpochs;
-  /** Both clocks at the last call of `publish`. */
+  /** Both clocks at the last call of `makeEpoch`. */
   flushed = { now: 0, wallMs: 0 };
   private readonly changedMembers = new Map<Ordinal, Member>();
   /** Result of `members`; null after a change. */
@@ -395,7 +395,7 @@ export class NextView {
   }
 
   /** Makes the changes the next view, if they are due. */
-  publish(now: number, wallMs: number): ViewDelta | null {
+  makeEpoch(now: number, wallMs: number): ViewDelta | null {
     this.flushed = { now, wallMs };
     if (now < this.dueMs) return null;
     this.dueMs = Infinity;

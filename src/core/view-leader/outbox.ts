@@ -23,7 +23,10 @@ export type ConnectFailure = 'refused' | 'certificate' | 'other';
 
 /** Effects of the view leader's machine. */
 export interface LeaderOutbox {
-  /** Makes the view durable, and sends it to all servers only after that (V1). */
+  /**
+   * Makes the view durable, and sends it to all servers only after that (V1). `Tenure` queues it,
+   * `Election` has it written through `StoreLink`, and `LeaderDriver.publish` sends it.
+   */
   publish(delta: ViewDelta, view: View): void;
   /** Sends when everything published so far is durable. */
   send(to: Ordinal, message: LeaderReply): void;

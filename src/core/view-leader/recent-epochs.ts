@@ -2,7 +2,8 @@ import type { Epoch } from '../common/ids.js';
 import { type EpochEvent, isFault } from '../reports/epoch-event.js';
 import { ChangePhase, type View, type ViewDelta } from '../view/view.js';
 
-const MOST = 1000;
+/** The events are limited too, because an epoch may have one for each of 1,000 servers. */
+const MOST = { epochs: 1000, events: 20_000 } as const;
 
 /** See `EpochSummary` in `leader.proto`. */
 export interface EpochSummary extends Pick<View, 'epoch' | 'atMs' | 'reason'> {
@@ -14,13 +15,19 @@ export interface EpochSummary extends Pick<View, 'epoch' | 'atMs' | 'reason'> {
 /** The newest epochs of one tenure, with their events. The last ones may not be durable yet. */
 export class RecentEpochs {
   private readonly epochs: EpochSummary[] = [];
+  private events = 0;
 
   constructor(first: View) {
     if (first.epoch > 0) this.epochs.push(summaryOf(first, '', []));
   }
 
   add(delta: ViewDelta, view: View, events: readonly EpochEvent[]): void {
-    if (this.epochs.push(summaryOf(view, subjectOf(delta), events)) > MOST) this.epochs.shift();
+    const { epochs } = this;
+    epochs.push(summaryOf(view, subjectOf(delta), events));
+    this.events += events.length;
+    while (epochs.length > MOST.epochs || (this.events > MOST.events && epochs.length > 1)) {
+      this.events -= epochs.shift()!.events.length;
+    }
   }
 
   /** Returns the epochs after `after` and up to `last`, the oldest first. */

@@ -1,17 +1,21 @@
 // The view leader as a synchronous state machine. Example: server 4 joins servers 1, 2 and 3.
 //
-// 1. `Registrar.register` adds it to the draft of the next view (`NextView`). `flush` publishes the
-//    draft as the next epoch. From then on, `step` gets its heartbeats (`failures/liveness.ts`).
-// 2. When no further server has joined for a while, `tick` runs `Planner.planIfDue`. It asks the
-//    bucket allocator (`placement/place.ts`) for the servers of each bucket, and writes them into
-//    the `target` of each log. A log whose buckets part is split first (`Regrouping`).
-// 3. Server 4 is now a learner: in a target, but no replica. The primaries count what they must
-//    send, and `RebalanceProgress.start` lets them copy it.
-// 4. A primary reports that the learner has caught up. `Handover.onReconfigure` makes it a replica.
-// 5. `Handover.finishMoves` makes the planned servers primary, and releases the surplus replicas.
+// 1. `Registrar.register` adds it to the draft of the next view (`NextView`). `flush` makes the
+//    draft the next epoch, and `election/tenure.ts` has that stored before any server gets it.
+// 2. Its heartbeats (`server/heartbeat-sender.ts`) reach `step`. `Liveness` records them. If they
+//    stop, `FailureDetector.look` says so, and `Failover` marks the server as down.
+// 3. When no further server has joined for a while, `tick` runs `Planner.planIfDue`. Through
+//    `HomeTables`, the bucket allocator (`placement/place.ts`) gives it the servers of each bucket,
+//    which become the `target` of each log. A log whose buckets part is split first (`Regrouping`).
+// 4. Server 4 is now a learner: in a target, but no replica. The primaries count what they must
+//    send, and `RebalanceProgress.start` lets them copy it (`replication/catch-up-sender.ts` and
+//    `replication/backfill.ts`).
+// 5. A primary reports that the learner has caught up. `Handover.onReconfigure` makes it a replica.
+// 6. `Handover.finishMoves` makes the planned servers primary, and takes surplus replicas out.
+//    Their servers delete those copies (`integrity/copy-release.ts`, `server/copy-remover.ts`).
 //
 // The difference between `replicas` and `target` is the remaining work, so there is no separate
-// plan that a crash could lose. If a server's heartbeats stop, `Failover` marks it as down.
+// plan that a crash could lose.
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
 import type { BucketCount, Heartbeat, LeaderMessage, ViewUpdate } from '../protocol/messages.js';
@@ -28,7 +32,7 @@ import {
 import { ClusterSettings } from './commands/cluster-settings.js';
 import { NamespaceCommands } from './commands/namespace-commands.js';
 import { OperatorCommands } from './commands/operator-commands.js';
-import { endDrains, limitRetired, noteAbsorbed, noteKept } from './commands/server-removal.js';
+import { endDrains, limitRetired, noteAbsorbed, noteKept } from './rebalance/drains.js';
 import { ShardCommands } from './commands/shard-commands.js';
 import { Upgrade } from './commands/upgrade.js';
 import { UserCommands } from './commands/user-commands.js';
@@ -89,7 +93,7 @@ export class ViewLeader {
   private readonly removal: ReplicaRemoval;
   private readonly failover: Failover;
   private readonly planner: Planner;
-  private readonly change: RebalanceProgress;
+  private readonly progress: RebalanceProgress;
   private readonly handover: Handover;
   /** Delta from the previous view to the present one. */
   private lastDelta: ViewDelta | null = null;
@@ -115,10 +119,10 @@ export class ViewLeader {
     const untilMs = now + (draft.isFounded ? 0 : foundingDelayMs);
     const founding = (this.founding = new FoundingGuard(view.clusterId, untilMs));
     const liveness = (this.liveness = new Liveness(draft, settings, now, isTakeover));
-    const change = (this.change = new RebalanceProgress(draft));
-    const removal = (this.removal = new ReplicaRemoval(draft, liveness, change));
+    const progress = (this.progress = new RebalanceProgress(draft));
+    const removal = (this.removal = new ReplicaRemoval(draft, liveness, progress));
     const { reports } = liveness;
-    this.planner = new Planner(draft, change, reports, founding, joinWindowMs, this.census);
+    this.planner = new Planner(draft, progress, reports, founding, joinWindowMs, this.census);
     const { planner } = this;
     const failover = (this.failover = new Failover(draft, settings, liveness, removal, {
       planAt: (dueMs) => planner.planAt(dueMs),
@@ -126,14 +130,22 @@ export class ViewLeader {
       checkPrimaries: () => (this.handover.settledAt = -1),
     }));
     const { regrouping } = planner;
-    this.handover = new Handover(draft, windowMs, change, regrouping, liveness, removal, failover);
+    this.handover = new Handover(
+      draft,
+      windowMs,
+      progress,
+      regrouping,
+      liveness,
+      removal,
+      failover,
+    );
     this.registrar = new Registrar(draft, founding, liveness, removal, planner);
     this.namespaces = new NamespaceCommands(draft, () => planner.foundPools(), planner.plan);
     this.users = new UserCommands(draft);
     this.clusterSettings = new ClusterSettings(draft, planner);
     this.shards = new ShardCommands(draft, planner);
     this.upgrade = new Upgrade(draft);
-    this.operator = new OperatorCommands(draft, planner, change, {
+    this.operator = new OperatorCommands(draft, planner, progress, {
       plan: planner.plan,
       settleRows: () => removal.settleRows(),
       isLive: liveness.isLive,
@@ -205,7 +217,7 @@ export class ViewLeader {
       planner.balanceBytes(now);
     }
     this.handover.advanceRebalance();
-    this.change.tick(now);
+    this.progress.tick(now);
     endDrains(draft, reports);
     noteAbsorbed(draft, reports);
     limitRetired(draft);
@@ -218,8 +230,8 @@ export class ViewLeader {
     const { liveness, draft } = this;
     const due = [...liveness.deaths.due(now), ...liveness.reachability.due(now)];
     for (const { ordinal, address } of due) outbox.tryConnect(ordinal, address);
-    this.change.discountUndone();
-    const delta = draft.publish(now, wallMs);
+    this.progress.discountUndone();
+    const delta = draft.makeEpoch(now, wallMs);
     if (delta === null) return;
     this.lastDelta = delta;
     outbox.publish(delta, draft.view);
@@ -237,9 +249,9 @@ export class ViewLeader {
   }
 
   status(now: number): LeaderStatus {
-    const { draft, liveness, failover, planner, change, operator } = this;
+    const { draft, liveness, failover, planner, progress, operator } = this;
     const namespaces = namespaceSizes(draft.view, ({ number }) => this.sizes.of(number));
-    const parts = { draft, liveness, failover, planner, change, operator, namespaces };
+    const parts = { draft, liveness, failover, planner, progress, operator, namespaces };
     return statusOf({ ...parts, now, usages: this.outerUsages(), viewLeaders: this.viewLeaders() });
   }
 
@@ -263,7 +275,7 @@ export class ViewLeader {
     planner.disks.onHeartbeat(from, beat);
     for (const count of beat.census) this.census.set(count.bucket, count);
     this.sizes.onReport(from, beat.sizes, draft.view);
-    this.change.onTransfers(beat.transfers);
+    this.progress.onTransfers(beat.transfers);
     this.clusterSettings.onVersion(beat.highestVersion);
     if (draft.noteDiskSpace(from, beat.isFull)) planner.planSoon(now);
     if (draft.noteBusy(from, beat.isBusy)) planner.loadsChanged = true;

@@ -275,14 +275,27 @@ test('the library gives an administrator the problems and the events as values',
       servers: [],
       namespace,
       user: null,
-      figures: { bytes: expect.any(Number), maxBytes: QUOTA },
+      figures: {
+        bytes: expect.any(Number),
+        maxBytes: QUOTA,
+        isFull: expect.any(Number),
+        isOrdered: expect.any(Number),
+      },
+      names: { namespace },
       remedies: [['kvs-client', 'namespace', 'set', namespace, '--max-size', '7MiB']],
       text: expect.stringContaining(namespace),
     },
   ]);
   expect(warnings).toEqual(problems.map(({ text }) => text));
   expect(events).toEqual([
-    { kind: 'token-created', servers: [], namespace: null, user: 'canary-user', figures: {} },
+    {
+      kind: 'token-created',
+      servers: [],
+      namespace: null,
+      user: 'canary-user',
+      figures: {},
+      names: { user: 'canary-user', token: expect.any(String) },
+    },
   ]);
 });
 

@@ -27,7 +27,7 @@ export class ReplicaRemoval {
     private readonly draft: NextView,
     private readonly liveness: Liveness,
     /** Starts the copies that replace missing replicas. */
-    private readonly change: { missing(): number; repair(): void },
+    private readonly progress: { missing(): number; repair(): void },
   ) {
     this.marks = new LogMarks(draft, liveness.reports);
     this.seals = new SealedLogs(draft, liveness);
@@ -51,7 +51,7 @@ export class ReplicaRemoval {
   settleRows(): void {
     this.takeOutDown();
     this.draft.voidProposals((learner) => !this.draft.isUp(learner));
-    if (this.change.missing() > 0) this.change.repair();
+    if (this.progress.missing() > 0) this.progress.repair();
   }
 
   /** Removes servers that are down from all replica sets, or only from those with `replica`. */
@@ -73,7 +73,7 @@ export class ReplicaRemoval {
       this.draft.isUp(one) && this.marks.reaches(one, row);
     if (change === null || !change.replicas.some(mayServe)) return;
     this.draft.setRow(row, change, { kind: 'server-evicted', server: evict });
-    this.change.repair();
+    this.progress.repair();
   }
 
   /**

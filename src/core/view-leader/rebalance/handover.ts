@@ -23,7 +23,7 @@ export class Handover {
     private readonly draft: NextView,
     /** Learners that catch up within this time of each other become replicas in one view, ms. */
     private readonly windowMs: number,
-    private readonly change: RebalanceProgress,
+    private readonly progress: RebalanceProgress,
     private readonly regrouping: Regrouping,
     private readonly liveness: Liveness,
     private readonly removal: ReplicaRemoval,
@@ -35,16 +35,16 @@ export class Handover {
    * servers primary and merges logs.
    */
   advanceRebalance(): void {
-    if (this.regrouping.divide() && this.change.missing() > 0) this.change.plan();
+    if (this.regrouping.divide() && this.progress.missing() > 0) this.progress.plan();
     const { revision } = this.draft;
     if (revision === this.settledAt) return;
     const isFinished = this.finishMoves();
-    if (this.change.missing() > 0) {
-      this.change.repair();
-      if (this.failover.massFailure === null) this.change.start(this.liveness.reports);
+    if (this.progress.missing() > 0) {
+      this.progress.repair();
+      if (this.failover.massFailure === null) this.progress.start(this.liveness.reports);
     } else {
-      this.change.finish();
-      if (!isFinished || this.change.runs) return;
+      this.progress.finish();
+      if (!isFinished || this.progress.runs) return;
       this.regrouping.join();
       this.settledAt = this.draft.revision;
     }
@@ -94,10 +94,10 @@ export class Handover {
       ? { kind: 'proposals-voided' }
       : { kind: 'buckets-moved', server: admit };
     this.draft.setRow(row, change, reason, dueMs);
-    if (!isVoid) this.change.moved(from, request, this.draft.newBuckets(row, admit), dueMs);
+    if (!isVoid) this.progress.moved(from, request, this.draft.newBuckets(row, admit), dueMs);
     if (change.replicas.every(slow.isFit)) return;
     slow.settleRows();
-    this.change.finish();
+    this.progress.finish();
   }
 
   /**

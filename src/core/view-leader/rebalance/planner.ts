@@ -54,7 +54,7 @@ const SHORTFALL_SHARE = 0.9;
 const FORMER_TABLES = 4;
 
 /**
- * Gets the desired placement from the bucket allocator (`placement/place.ts`), keeps the part that
+ * Gets the desired placement from the bucket allocator (through `HomeTables`), keeps the part that
  * fits on the disks, and creates, splits and merges logs for it.
  */
 export class Planner {
@@ -83,7 +83,7 @@ export class Planner {
 
   constructor(
     private readonly draft: NextView,
-    private readonly change: RebalanceProgress,
+    private readonly progress: RebalanceProgress,
     private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
     private readonly guard: FoundingGuard,
     /** Servers that join within this time of each other cause one rebalance, ms (V6). */
@@ -224,10 +224,11 @@ export class Planner {
   private cancelCopies(server: Ordinal): void {
     const { draft } = this;
     this.regrouping.leaving.restore();
+    draft.because({ kind: 'server-lacks-space', server });
     for (const row of draft.rows().filter((one) => isNewTo(one, server))) {
       const leaving = row.replicas.filter((one) => !row.target.includes(one)).slice(0, 1);
       const target = row.target.flatMap((one) => (one === server ? leaving : one));
-      draft.setRow(row, withTarget(row, target)!, { kind: 'server-lacks-space', server });
+      draft.setRow(row, withTarget(row, target)!);
     }
   }
 
@@ -252,7 +253,7 @@ export class Planner {
       draft.because(founding ? { kind: 'founded', count: servers } : { kind: 'placement-planned' });
       if (founding) draft.because(choiceOfTwo(table, draft.parameters));
     }
-    if (!founding) this.change.plan();
+    if (!founding) this.progress.plan();
   }
 
   /**
@@ -261,7 +262,7 @@ export class Planner {
    */
   private shareLoad(now: number): void {
     const { draft } = this;
-    if (!draft.isFounded || this.change.runs || this.isWaiting || now < this.shareDueMs) return;
+    if (!draft.isFounded || this.progress.runs || this.isWaiting || now < this.shareDueMs) return;
     // Moving primaries splits logs, and a server that is marked as slow would have to copy the new
     // logs again. So no primary moves while any server is slow.
     if (draft.members().some((member) => slownessOf(member) !== undefined)) return;
@@ -303,7 +304,7 @@ export class Planner {
     const { policy, bucketCount, rebalancePaused } = draft.parameters;
     if (rebalancePaused || draft.change.cancelled) return;
     if (Array.from(draft.holders()).some((one) => this.hasMissedDeletes(one))) this.planAt(now);
-    if (policy !== 'ring' || this.change.runs || this.isWaiting || census.size < draft.buckets)
+    if (policy !== 'ring' || this.progress.runs || this.isWaiting || census.size < draft.buckets)
       return;
     const isHealthy = (one: Ordinal): boolean =>
       draft.isUp(one) && slownessOf(draft.member(one)!) === undefined;
@@ -319,16 +320,16 @@ export class Planner {
     if (!this.homes.replace(table)) return;
     this.regrouping.plan(table);
     draft.because({ kind: 'bytes-balanced' });
-    this.change.plan();
+    this.progress.plan();
   }
 
   /** Creates empty logs on the current servers for the buckets that a new namespace has added. */
   foundPools(): void {
-    const { draft, change } = this;
+    const { draft, progress } = this;
     // If the cluster has no placement or no servers yet, the next placement creates these logs.
     if (!draft.isFounded || draft.candidates().length === 0) return;
     this.found(this.homes.place(draft.buckets));
-    if (change.missing() > 0) change.repair();
+    if (progress.missing() > 0) progress.repair();
   }
 
   /**

@@ -262,7 +262,7 @@ export class RebalanceProgress {
     if (!this.runs) return;
     this.hasRun = true;
     draft.setChange({ ...change, phase: ChangePhase.Done });
-    // The change is not done yet, because the former copies are dropped afterwards.
+    // The status shows the change as running until the former copies are dropped, too.
     const kind = change.cancelled ? 'move-cancelled' : 'move-finished';
     draft.because({ kind, number: change.number, records: recordsSent });
   }

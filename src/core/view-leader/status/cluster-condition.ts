@@ -20,7 +20,7 @@ export interface Observed {
   readonly liveness: Liveness;
   readonly failover: Failover;
   readonly planner: Planner;
-  readonly change: RebalanceProgress;
+  readonly progress: RebalanceProgress;
   readonly operator: OperatorCommands;
   readonly namespaces: readonly NamespaceSize[];
   /** Nearly full shares of the view leader's own resources. */

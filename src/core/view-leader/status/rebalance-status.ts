@@ -13,7 +13,7 @@ import {
   type LogRow,
   onlyMoves,
 } from '../../view/view.js';
-import { drainObstacle } from '../commands/server-removal.js';
+import { drainObstacle } from '../rebalance/drains.js';
 import type { ClusterCondition } from './cluster-condition.js';
 import { outlookOf } from './copy-problems.js';
 import { keptCopies } from './server-problems.js';
@@ -53,7 +53,7 @@ export function viewChangeOf(
   shortage: Problem | null,
 ): ViewChangeStatus {
   const { view, learning, reports } = cluster;
-  const { change: progress, draft, planner, now } = cluster.observed;
+  const { progress, draft, planner, now } = cluster.observed;
   const { change, parameters } = view;
   const { counts } = progress;
   const missing = learning.length > 0;
@@ -103,7 +103,7 @@ function slowestCheck({ reports, isLive }: ClusterCondition): CheckCounts {
 /** Finds a move that makes no progress, whatever the cause (M1). */
 export function stalledMove(cluster: ClusterCondition, shortage: Problem | null): Problem | null {
   const { view, learning: rows, observed } = cluster;
-  const stalledMs = observed.change.stalledMs(observed.now);
+  const stalledMs = observed.progress.stalledMs(observed.now);
   if (stalledMs < STALLED_MS) return null;
   const learners = Array.from(new Set(rows.flatMap((row) => awaitedLearners(view, row))));
   // Servers that are down have a problem of their own.
@@ -135,7 +135,7 @@ function obstacle(cluster: ClusterCondition, shortage: Problem | null): Problem 
     return { kind: 'rebalance-paused', buckets: bucketsIn(moves) };
   }
   const uncounted =
-    view.change.phase === ChangePhase.Prime ? observed.change.uncounted(reports) : null;
+    view.change.phase === ChangePhase.Prime ? observed.progress.uncounted(reports) : null;
   if (uncounted?.size) return { kind: 'awaits-counts', servers: Array.from(uncounted) };
   if (down !== null) return down;
   const learners = (isHeld: (row: LogRow, server: Ordinal) => boolean): Ordinal[] =>

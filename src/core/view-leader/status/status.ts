@@ -8,7 +8,7 @@ import { poolsOf } from '../../view/key-location.js';
 import { rowsWith } from '../../view/neighbours.js';
 import { otherSecondaries } from '../../view/ok-to-stop.js';
 import { bucketsIn, isDraining, type Member, MemberState } from '../../view/view.js';
-import { drainObstacle } from '../commands/server-removal.js';
+import { drainObstacle } from '../rebalance/drains.js';
 import type { RebalanceProgress } from '../rebalance/rebalance-progress.js';
 import { ClusterCondition, type Observed } from './cluster-condition.js';
 import { copyProblems, riskOf } from './copy-problems.js';
@@ -124,7 +124,7 @@ export function statusOf(observed: Observed): LeaderStatus {
     unavailable: bucketsIn(cluster.logsThatAre('dead', 'closed')),
     stalled: stalls.reduce((sum, { ids }) => sum + ids.length, 0),
     viewChange: viewChangeOf(cluster, space.obstacle),
-    lastMove: observed.change.lastMove,
+    lastMove: observed.progress.lastMove,
     space,
     problems,
   };
@@ -132,8 +132,8 @@ export function statusOf(observed: Observed): LeaderStatus {
 
 function memberStatuses(cluster: ClusterCondition): MemberStatus[] {
   const { view, reports, isUp, isUnreachable, isLive } = cluster;
-  const { change, liveness, now } = cluster.observed;
-  const vectors = new Map([...change.vectors(reports)].filter(([, { length }]) => length > 0));
+  const { progress, liveness, now } = cluster.observed;
+  const vectors = new Map([...progress.vectors(reports)].filter(([, { length }]) => length > 0));
   return Array.from(view.members.values(), (member) => {
     const { ordinal, state } = member;
     const report = state === MemberState.Up ? reports.get(ordinal) : undefined;
@@ -156,7 +156,7 @@ function memberStatuses(cluster: ClusterCondition): MemberStatus[] {
       ),
       isRepairing: report?.isRepairing ?? false,
       drainWaitsFor: isDraining(member) ? drainObstacle(view, member, reports.get(ordinal)) : null,
-      ...work(ordinal, vectors, change),
+      ...work(ordinal, vectors, progress),
     };
   });
 }
@@ -176,12 +176,12 @@ function recordsLedBy(server: Ordinal, { view, observed }: ClusterCondition): nu
 function work(
   server: Ordinal,
   vectors: ReadonlyMap<Ordinal, readonly TransferCount[]>,
-  change: RebalanceProgress,
+  progress: RebalanceProgress,
 ): Pick<
   MemberStatus,
   'recordsToSend' | 'recordsSent' | 'bytesSent' | 'recordsToGet' | 'recordsGot'
 > {
-  const handedOver = change.of(server);
+  const handedOver = progress.of(server);
   const sum = {
     recordsToSend: handedOver.recordsSent,
     recordsSent: handedOver.recordsSent,
