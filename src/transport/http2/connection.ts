@@ -26,6 +26,8 @@ import type { Stream, OnWritten } from './stream.js';
 
 /** Frames that wait for the end of the turn leave earlier when they reach this size. */
 const BATCH_BYTES = 128 * 1024;
+/** From this number of streams on, their frames share writes even if the writers wait for that. */
+const MANY_STREAMS = 8;
 /** DATA waits while this number of bytes was given to the socket and not sent. */
 const SENDING_BYTES = 1024 * 1024;
 /** Nothing is read while more than this is unsent, so a peer must read answers to be served. */
@@ -78,6 +80,8 @@ export abstract class Http2Connection implements FrameSink {
   /** Streams with something to send that the peer or the socket does not accept. */
   private readonly blocked = new Set<Stream>();
   private readonly out = new ProtobufWriter();
+  /** The writers that wait for frames in `out`. */
+  private waiting: OnWritten[] | null = null;
   private isScheduled = false;
   private isFirstBlock = true;
   /** Memory of requests under way and of answers that the peer has not read. */
@@ -244,10 +248,11 @@ export abstract class Http2Connection implements FrameSink {
       written?.(new Error('the connection is closed'));
       return false;
     }
-    if (written !== undefined || frame.length > BATCH_BYTES) {
+    if ((written !== undefined && this.streams.size < MANY_STREAMS) || frame.length > BATCH_BYTES) {
       this.flush();
       return this.give(frame, written);
     }
+    if (written !== undefined) (this.waiting ??= []).push(written);
     this.out.reserve(frame.length);
     this.out.raw(frame);
     if (this.out.at > BATCH_BYTES) this.flush();
@@ -279,11 +284,14 @@ export abstract class Http2Connection implements FrameSink {
   }
 
   protected flush(written?: OnWritten): void {
-    const { out } = this;
+    const { out, waiting } = this;
+    this.waiting = null;
+    if (this.isOver) for (const one of waiting ?? []) one(new Error('the connection is closed'));
     if (out.at === 0 || this.isOver) return;
     const batch = out.handOver();
     this.give(batch, (error) => {
       out.takeBack(batch);
+      if (waiting !== null) for (const one of waiting) one(error);
       written?.(error);
     });
   }

@@ -56,7 +56,7 @@ interface Carrier {
   readonly memory: MemoryShare;
   /** Writes encoded fields; `last`: our side of the stream ends with them. */
   writeFields(id: number, block: Buffer, last: boolean): void;
-  /** With `written` the frame leaves now in its own memory, otherwise together with others. */
+  /** With `written` and few streams, the frame leaves now. Otherwise it leaves with others. */
   writeFrame(frame: Buffer, written?: OnWritten): boolean;
   /** Copies the bytes into a DATA frame. With `written` it leaves now. */
   writeData(id: number, bytes: Uint8Array, written?: OnWritten): void;

@@ -168,3 +168,39 @@ describe('a connection', () => {
     expect(isOpen()).toBe(false);
   });
 });
+
+describe('frames whose writers wait for them', () => {
+  /** Writes one frame on each stream. `ends` gets true for each that has left, else false. */
+  async function writeOn(count: number) {
+    const streams: Parameters<Serve>[0][] = [];
+    const peer = played((stream) => {
+      streams.push(stream);
+      return { onData: () => undefined, onGone: () => undefined };
+    });
+    for (let at = 0; at < count; at += 1) peer.push(headers(2 * at + 1));
+    await until(() => streams.length === count);
+    await nextTurn();
+    peer.written.length = 0;
+    const ends: boolean[] = [];
+    for (const one of streams) one.write(Buffer.alloc(HEAD_BYTES + 1), (e) => ends.push(!e));
+    return { ...peer, ends };
+  }
+
+  test('leave at once from a single stream', async () => {
+    expect((await writeOn(1)).written).toHaveLength(1);
+  });
+
+  test('share one write if there are many streams, as with watches', async () => {
+    const { written, ends } = await writeOn(50);
+    await until(() => ends.length === 50);
+    expect(written.map(({ length }) => length)).toEqual([50 * (HEAD_BYTES + 1)]);
+    expect(ends).not.toContain(false);
+  });
+
+  test('fail if the connection is closed before that write', async () => {
+    const { connection, ends } = await writeOn(50);
+    connection.close('the test ends it');
+    await until(() => ends.length === 50);
+    expect(ends).not.toContain(true);
+  });
+});
