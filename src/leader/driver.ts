@@ -21,6 +21,7 @@ import type {
   Steered,
   Steering,
 } from '../core/view-leader/commands/operator-commands.js';
+import { RecentEpochs } from '../core/view-leader/recent-epochs.js';
 import { cannot, type OperatorRefusal, unchanged } from '../core/view-leader/operator-refusal.js';
 import type { RegisterAnswer, Registrant } from '../core/view-leader/registration.js';
 import type { Removal, Resumption } from '../core/view-leader/commands/server-removal.js';
@@ -71,6 +72,7 @@ export class LeaderDriver {
   private isOver = false;
   /** Returns further problems for `status`. */
   outerProblems: () => readonly Problem[] = () => [];
+  readonly epochs: RecentEpochs;
   private readonly refused = new RefusedServers();
   private readonly connector: Connector;
 
@@ -93,6 +95,8 @@ export class LeaderDriver {
       setTimeout(() => host.tick(), TOGETHER_MS + 2).unref();
     });
     this.durable = machine.view;
+    this.epochs = new RecentEpochs(machine.view);
+    machine.onEpoch = (...epoch) => this.epochs.add(...epoch);
   }
 
   /** The newest durable view. */

@@ -213,7 +213,7 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
 
   publish(delta: ViewDelta, view: View): void {
     this.driver?.publish(delta, view);
-    const level = this.driver?.machine.epochs.isFault(view.epoch) === true ? 'warn' : 'info';
+    const level = this.driver?.epochs.isFault(view.epoch) === true ? 'warn' : 'info';
     this.log[level]({ epoch: view.epoch }, view.reason);
   }
 

@@ -54,8 +54,8 @@ export class LeaderMetrics {
   follow(driver: LeaderDriver): void {
     let before = driver.view;
     driver.watch(() => {
-      const { view, machine } = driver;
-      this.events.count(before, view, machine.epochs.isFault(view.epoch));
+      const { view, epochs } = driver;
+      this.events.count(before, view, epochs.isFault(view.epoch));
       before = view;
     });
   }

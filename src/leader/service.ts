@@ -258,9 +258,9 @@ export function leaderService(
       );
     }),
     listEpochs: whenReady((driver, call, done) => {
-      const { machine, view } = driver;
+      const { view } = driver;
       const isHidden = !seesAll(view.users, ownerOf(senderOf(call)));
-      const epochs = machine.epochs.between(call.request.after, view.epoch).map((one) => {
+      const epochs = driver.epochs.between(call.request.after, view.epoch).map((one) => {
         if (isHidden) return { ...one, reason: HIDDEN_REASON, events: [] };
         return { ...one, events: one.events.map(factsToWire) };
       });
@@ -269,7 +269,14 @@ export function leaderService(
     getStatus: whenReady((driver, call, done) => {
       const list = roles.list();
       const upgrade = driver.machine.upgrade.status(list.leaders);
-      const whole = { ...statusToWire(driver.status(), driver.machine, list), upgrade };
+      const whole = {
+        ...statusToWire(
+          driver.status(),
+          { view: driver.machine.view, epochs: driver.epochs },
+          list,
+        ),
+        upgrade,
+      };
       done(null, statusFor(whole, driver.view, ownerOf(senderOf(call))));
     }),
   };

@@ -3,7 +3,8 @@ import { seesAll, seesSize } from '../core/view/access.js';
 import { liveNamespaces } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
 import { HIDDEN_REASON, withoutLaunch } from '../core/view/visibility.js';
-import type { LeaderStatus, ViewLeader } from '../core/view-leader/view-leader.js';
+import type { RecentEpochs } from '../core/view-leader/recent-epochs.js';
+import type { LeaderStatus } from '../core/view-leader/view-leader.js';
 import { factsToWire, problemToWire } from '../wire/convert-report.js';
 import { memberToWire } from '../wire/convert-view.js';
 import { GetStatusResponse, type Problem } from '../wire/gen/kvs/v1/leader.js';
@@ -11,7 +12,7 @@ import type { LeaderList } from './roles.js';
 
 export function statusToWire(
   whole: LeaderStatus,
-  leader: ViewLeader,
+  leader: { readonly view: View; readonly epochs: RecentEpochs },
   roles: LeaderList,
 ): GetStatusResponse {
   const { space: _, ...status } = whole;

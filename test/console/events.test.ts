@@ -27,8 +27,8 @@ function sentences(epochs: readonly EpochRow[]): string[] {
   return eventsOf(epochs).map(({ text }) => text);
 }
 
-function epochsAfter({ leader, view }: LeaderHarness, epoch: number): EpochRow[] {
-  return leader.epochs.between(epoch, view.epoch);
+function epochsAfter({ epochs, view }: LeaderHarness, epoch: number): EpochRow[] {
+  return epochs.between(epoch, view.epoch);
 }
 
 test('the 48 joins of a real view leader are one event', () => {

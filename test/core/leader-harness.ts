@@ -1,4 +1,5 @@
 // A view leader and its servers, as far as it sees them, for tests.
+import { RecentEpochs } from '../../src/core/view-leader/recent-epochs.js';
 import type { EpochEvent } from '../../src/core/reports/epoch-event.js';
 import { explain } from '../../src/core/reports/problem-texts.js';
 import type { Problem } from '../../src/core/reports/problem.js';
@@ -49,6 +50,7 @@ export const LEADER_SETTINGS: LeaderSettings = {
 
 /** A view leader with servers that send heartbeats while they are in `alive`. */
 export class LeaderHarness implements LeaderOutbox {
+  readonly epochs: RecentEpochs;
   now = 100_000;
   private sleptMs = 0;
   readonly published: View[] = [];
@@ -117,6 +119,8 @@ export class LeaderHarness implements LeaderOutbox {
     const parameters = { ...LEADER_SETTINGS.parameters, ...more };
     const settings = { ...LEADER_SETTINGS, ...times, parameters };
     this.leader = new ViewLeader(settings, recovered, 'cluster', this.now);
+    this.epochs = new RecentEpochs(this.leader.view);
+    this.leader.onEpoch = (...epoch) => this.epochs.add(...epoch);
   }
 
   publish(_delta: unknown, view: View): void {
@@ -170,7 +174,7 @@ export class LeaderHarness implements LeaderOutbox {
 
   /** Returns the events of these views. */
   events(views: readonly View[] = this.published): EpochEvent[] {
-    return views.flatMap(({ epoch }) => this.leader.epochs.eventsOf(epoch));
+    return views.flatMap(({ epoch }) => this.epochs.eventsOf(epoch));
   }
 
   register(server: number, more: Partial<Registrant> = {}): RegisterAnswer {

@@ -28,7 +28,6 @@ import type { RowChange } from '../view/replica-set-changes.js';
 import { mayResume, withoutSeal } from '../view/seals.js';
 import { type Term, termOf } from '../view/terms.js';
 import type { Membership } from '../view/slow-members.js';
-import { RecentEpochs } from './recent-epochs.js';
 
 /** A log that is to be made. */
 export type NewLog = Omit<LogRow, 'log' | 'epoch' | 'ending'>;
@@ -42,7 +41,8 @@ export class NextView {
   readonly copiesChangedAt = new Map<Ordinal, Epoch>();
   /** The newest mark of each log, also of those that are ending. The view may have older ones. */
   readonly marks = new Map<LogId, Term>();
-  readonly recent: RecentEpochs;
+  /** The events of the newest epoch. */
+  lastEvents: readonly EpochEvent[] = [];
   /** Both clocks at the last call of `makeEpoch`. */
   flushed = { now: 0, wallMs: 0 };
   private readonly changedMembers = new Map<Ordinal, Member>();
@@ -82,7 +82,6 @@ export class NextView {
 
   constructor(private base: View) {
     this.firstEpoch = base.epoch;
-    this.recent = new RecentEpochs(base);
     this.keepers = base.rows.map((row) => {
       const { replicas, target, before } = row;
       if (learnersOf(row).length === 0) return replicas;
@@ -431,7 +430,7 @@ export class NextView {
     for (const row of delta.rows) assertRow(row, this.base.logs.get(row.log), next);
     for (const row of delta.rows) this.noteKeepers(row);
     this.base = next;
-    this.recent.add(delta, next, events);
+    this.lastEvents = events;
     for (const log of this.changedLogs) this.rowEpochs.set(log, toEpoch);
     for (const log of this.rowEpochs.keys()) if (!next.logs.has(log)) this.rowEpochs.delete(log);
     dropForgotten(next, this.copiesChangedAt, this.stateEpochs, this.full, this.busy);

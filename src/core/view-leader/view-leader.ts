@@ -77,6 +77,8 @@ export class ViewLeader {
   viewLeaders: () => readonly FailureDomains[] = () => [];
   /** Set by the driver: returns how long this process has continuously had unread input, ms. */
   backlogMs: () => number = () => 0;
+  /** Set by the driver: gets each new epoch with its events, before it is durable. */
+  onEpoch: RecentEpochs['add'] = () => undefined;
   readonly founding: FoundingGuard;
   readonly registrar: Registrar;
   readonly liveness: Liveness;
@@ -164,10 +166,6 @@ export class ViewLeader {
     return this.draft.view;
   }
 
-  get epochs(): RecentEpochs {
-    return this.draft.recent;
-  }
-
   step(from: Ordinal, message: LeaderMessage, now: number, outbox: LeaderOutbox): void {
     if (message.type === 'heartbeat') this.onHeartbeat(from, message, now, outbox);
     else if (message.type === 'reconfigure') this.handover.onReconfigure(from, message, now);
@@ -234,6 +232,7 @@ export class ViewLeader {
     const delta = draft.makeEpoch(now, wallMs);
     if (delta === null) return;
     this.lastDelta = delta;
+    this.onEpoch(delta, draft.view, draft.lastEvents);
     outbox.publish(delta, draft.view);
     const parts = [liveness, this.failover, this.removal.marks, this.planner.disks];
     for (const part of parts) part.forgetServers(draft.view);

@@ -9,8 +9,7 @@ import { statusFor, statusToWire } from '../../../src/leader/status.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
 
 const statusOf = ({ leader, now }: LeaderHarness) => leader.status(now);
-const onWire = (harness: LeaderHarness) =>
-  statusToWire(statusOf(harness), harness.leader, ALONE.list());
+const onWire = (harness: LeaderHarness) => statusToWire(statusOf(harness), harness, ALONE.list());
 const isReplaced = (harness: LeaderHarness): boolean => harness.state(2) === MemberState.Replaced;
 const isDegraded = ({ view }: LeaderHarness): boolean => view.rows[0]!.floor === 1;
 
@@ -122,7 +121,7 @@ test('a tenant gets the problems of its quotas and shares, and no event or obsta
   ];
   const status = statusOf(harness);
   const problems = [...status.problems, ...others, ...own];
-  const whole = statusToWire({ ...status, problems }, harness.leader, ALONE.list());
+  const whole = statusToWire({ ...status, problems }, harness, ALONE.list());
   expect(whole.events).not.toEqual([]);
   expect(whole.viewChange?.obstacle).toMatchObject({ kind: 'awaits-servers', servers: [3] });
   expect(statusFor(whole, harness.view, 'root')).toEqual(whole);

@@ -10,8 +10,8 @@ import { ALONE } from '../../../src/leader/roles.js';
 import { statusToWire } from '../../../src/leader/status.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';
 
-const statusOf = ({ leader, now }: LeaderHarness) =>
-  statusToWire(leader.status(now), leader, ALONE.list());
+const statusOf = (harness: LeaderHarness) =>
+  statusToWire(harness.leader.status(harness.now), harness, ALONE.list());
 const TWO = { policy: 'shards', shardCount: 2 } as const;
 const small = (shards: number[], least: number) => ({ kind: 'shards-small', shards, least });
 const degraded = (buckets: number) => ({ kind: 'buckets-degraded', buckets });
