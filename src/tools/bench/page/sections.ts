@@ -90,8 +90,8 @@ waits, and a client in Node.js. Its reads can return a write that no replica has
 first three rows that of the command. Each row names its peer after the colon. Valkey has
 \`appendfsync always\` and two replicas, for which each write waits.
 
-Starts are spent on loading code and starting processes. Bulk commands and \`getMany\` handle each
-record as an operation of its own, and a large value is checked and written twice on each replica.
+Starts are spent on loading code and starting processes. Bulk commands and \`getMany\` pay for the
+work on each record, and a large value is checked and written twice on each replica.
 Among more keys, a get and a set cost the same. A short scan costs more once the records are in
 LevelDB, because it opens an iterator and reads on another thread.`,
     table: ['cpuMs'],
