@@ -1,9 +1,9 @@
 // The HTTP side of a call: which requests are accepted, their bodies, and the answers.
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { isIP } from 'node:net';
 
 import { Code } from '../core/common/codes.js';
 import { KvsError } from '../runtime/kvs-error.js';
+import { isForeignHost } from '../transport/security/host-header.js';
 import type { CallRefusal } from './protocol.js';
 
 /** The largest value, also if JSON escapes each of its characters, and its key. */
@@ -54,17 +54,9 @@ export function sendRefusal(response: ServerResponse, { code, message, hint }: C
   } else sendJson(response, { code, message, hint }, STATUSES[code] ?? 409);
 }
 
-/**
- * Defends against DNS rebinding: a page of another site could let its own name resolve to this
- * port, and would then be of the same origin. Throws unless the request names an IP address,
- * `localhost`, or one of `names`, which are in lower case.
- */
-export function checkHost({ headers: { host = '' } }: IncomingMessage, names: string[]): void {
-  const name = host
-    .replace(/:\d+$/, '')
-    .replace(/^\[(.*)\]$/, '$1')
-    .toLowerCase();
-  if (isIP(name) !== 0 || name === 'localhost' || names.includes(name)) return;
+/** Throws if the request may come from DNS rebinding. `own`: the addresses of this process. */
+export function checkHost({ headers }: IncomingMessage, own: readonly string[]): void {
+  if (!isForeignHost(headers.host, own)) return;
   throw KvsError.ofCode(
     Code.NotAllowed,
     'without certificates, the console is served only under the names of its own addresses',

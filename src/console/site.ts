@@ -6,7 +6,6 @@ import { Code } from '../core/common/codes.js';
 import { Shares } from '../core/common/shares.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Logger } from '../runtime/logger.js';
-import { parseAddress } from '../transport/address.js';
 import { STATUS } from '../transport/grpc/call-error.js';
 import type { Site } from '../transport/http-listener.js';
 import type { HeaderFields } from '../transport/http2/hpack.js';
@@ -69,15 +68,13 @@ export interface ConsoleHost {
 
 /** The page of the console and its calls: see docs/decisions/0033. */
 export class ConsoleSite implements Site {
-  private readonly names: string[];
   private readonly files = new Map<string, Buffer>();
   private readonly sessions: Sessions;
   private readonly calls = new Shares(CONSOLE_RESOURCES.calls);
   private readonly streams = new Shares(CONSOLE_RESOURCES.streams);
 
   constructor(private readonly host: ConsoleHost) {
-    const { address, certsDir, names } = host;
-    this.names = names.filter(Boolean).map((one) => parseAddress(one, 0)[0].toLowerCase());
+    const { address, certsDir } = host;
     this.sessions = new Sessions((token) => new ApiClient(address, certsDir, token));
   }
 
@@ -108,7 +105,7 @@ export class ConsoleSite implements Site {
   private async route(path: string, request: IncomingMessage, response: ServerResponse) {
     if (request.socket.destroyed) return;
     // With TLS the browser checks the name, and a page of another name has no token.
-    if (this.host.guard.tls === null) checkHost(request, this.names);
+    if (this.host.guard.tls === null) checkHost(request, this.host.names);
     const [file, type] = FILES.get(path) ?? [];
     if (file !== undefined && (request.method === 'GET' || request.method === 'HEAD')) {
       // Kept only after a success, because a lack of file descriptors passes.

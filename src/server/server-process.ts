@@ -26,6 +26,7 @@ import { Listener } from '../transport/listener.js';
 import { type AuditLog, type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import { type ClientLimitOptions, clientLimitsOf } from '../transport/security/client-limits.js';
 import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
+import { isForeignHost } from '../transport/security/host-header.js';
 import { Rule } from '../transport/security/rules.js';
 import { Signpost } from '../transport/signpost.js';
 import { launchToWire } from '../wire/convert-view.js';
@@ -177,7 +178,7 @@ export class ServerProcess {
           hasLeader: () => this.etcd!.hasLeader(),
         },
         signpost,
-        acceptsHost: (host) => this.acceptsHost(host),
+        acceptsHost: (header) => this.acceptsHost(header),
         mostCalls: (options.etcd ?? ETCD_DEFAULTS).jsonCalls,
       }),
       onFault: (error) =>
@@ -237,10 +238,9 @@ export class ServerProcess {
   }
 
   /** A server that only its own machine may reach accepts no foreign name (DNS rebinding). */
-  private acceptsHost(host: string): boolean {
-    const { insecure, advertise } = this.options;
-    if (insecure || this.guard.tls !== null) return true;
-    return advertise !== undefined && parseAddress(advertise, 0)[0].toLowerCase() === host;
+  private acceptsHost(header: string | undefined): boolean {
+    const { insecure, advertise = '' } = this.options;
+    return insecure || this.guard.tls !== null || !isForeignHost(header, [advertise]);
   }
 
   /** Leaves the write path, hands primaries over, then closes. */

@@ -9,7 +9,7 @@ import {
 import { createServer as createTlsServer } from 'node:https';
 import type { Socket } from 'node:net';
 
-import { formatAddress, parseAddress } from './address.js';
+import { formatAddress, isLoopback, parseAddress } from './address.js';
 import { refusalError } from './grpc-errors.js';
 import { STATUS } from './grpc/call-error.js';
 import { statusBlock } from './grpc/status-fields.js';
@@ -20,8 +20,9 @@ import { refuse } from './listener.js';
 import { Places } from './places.js';
 import { scheduler } from './scheduler.js';
 import type { Guard } from './security/guard.js';
+import { isForeignHost } from './security/host-header.js';
 import { type Identity, ownerOf, Role, STRANGERS } from './security/identity.js';
-import { nameOfPage, ruleOfPage } from './security/rules.js';
+import { nameOfPage, Rule, ruleOfPage } from './security/rules.js';
 import type { Signpost } from './signpost.js';
 import { bindError, hostToBind } from './this-machine.js';
 
@@ -94,6 +95,8 @@ export class HttpListener {
   private readonly holding = new Map<string, number>();
   private readonly memory = new Memory(MISDIRECTED_BYTES);
   private console: Promise<Site> | null = null;
+  /** The address, if only the loopback interface protects the port. */
+  private localAddress: string | null = null;
 
   constructor(
     private readonly guard: Guard,
@@ -202,12 +205,16 @@ export class HttpListener {
     }
     const where = this.pages.signpost?.at('HTTP') ?? 'this is the HTTP port of kvs';
     const refusal = this.guard.refusal(ruleOfPage(path), sender, nameOfPage(path));
+    const { localAddress } = this;
+    const isForeign = localAddress !== null && isForeignHost(request.headers.host, [localAddress]);
     if (refusal !== null) say(sender.role === Role.Unknown ? 401 : 403, `${refusal.details}\n`);
+    else if (isForeign && ruleOfPage(path) !== Rule.Anyone)
+      say(403, 'without certificates, the Host header must be localhost or an IP address\n');
     else if (request.method !== 'GET' && request.method !== 'HEAD')
       say(405, `only GET: ${where}\n`);
     else if (path === '/livez') say(200, 'alive\n');
     else if (path === '/readyz' || path === '/healthz') {
-      const { obstacles, limits } = this.pages.readiness(this.guard.seesAll(sender));
+      const { obstacles, limits } = this.pages.readiness(!isForeign && this.guard.seesAll(sender));
       const lines = [...obstacles.map((why) => `not ready: ${why}`), ...limits];
       if (obstacles.length === 0) lines.unshift('ready');
       say(obstacles.length === 0 ? 200 : 503, `${lines.join('\n')}\n`);
@@ -225,6 +232,7 @@ export class HttpListener {
     if (address === '') return '';
     this.guard.checkAddress(address);
     const [host, port] = parseAddress(address, 0);
+    if (this.guard.tls === null && isLoopback(host)) this.localAddress = address;
     const own = await hostToBind(host);
     await new Promise<void>((resolve, reject) => {
       this.server.once('error', (error) => reject(bindError(address, '--http', error)));

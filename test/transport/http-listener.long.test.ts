@@ -18,7 +18,7 @@ test('the HTTP port closes a connection whose answer is not read', async () => {
   const [host, port] = parseAddress(await pages.listen('127.0.0.1:0'), null);
   const socket = connect({ host, port });
   undo.push(() => socket.destroy());
-  socket.on('error', () => undefined).write('GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n');
+  socket.on('error', () => undefined).write('GET /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n');
   await pause(11_000);
   // What had arrived is read before the end.
   const closed = once(socket, 'close').then(() => true);

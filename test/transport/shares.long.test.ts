@@ -282,7 +282,7 @@ test('HTTP: a connection with many pipelined requests is closed before they are 
     port,
     ...CertificateFiles.ofClient(certs, user, false).content,
   });
-  const request = 'GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n';
+  const request = 'GET /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n';
   const socket = connectTls(to('monitor'))
     .on('error', () => undefined)
     .resume();

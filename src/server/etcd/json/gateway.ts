@@ -1,5 +1,3 @@
-import { isIP } from 'node:net';
-
 import { Semaphore } from '../../../transport/fair-queue.js';
 import { STATUS } from '../../../transport/grpc/call-error.js';
 import { deadlineOf } from '../../../transport/grpc/method.js';
@@ -27,8 +25,8 @@ const VERSION = JSON.stringify({
 
 export interface JsonGatewayOptions {
   readonly checks: Checks;
-  /** Returns true if requests may name this host, which is neither an address nor `localhost`. */
-  readonly acceptsHost: (host: string) => boolean;
+  /** Returns true if requests may have this Host header. */
+  readonly acceptsHost: (header: string | undefined) => boolean;
   /** See `EtcdSettings.jsonCalls`. */
   readonly mostCalls: number;
   readonly signpost?: Signpost;
@@ -86,12 +84,7 @@ function objectionTo(fields: HeaderFields, { acceptsHost }: JsonGatewayOptions):
   if (valueOf(fields, 'origin') !== undefined) {
     return 'the request has an Origin header, and requests of web pages are refused; omit it';
   }
-  const authority = valueOf(fields, ':authority') ?? valueOf(fields, 'host') ?? '';
-  const host = authority
-    .replace(/:\d*$/, '')
-    .replace(/^\[|\]$/g, '')
-    .toLowerCase();
-  if (host === '' || host === 'localhost' || isIP(host) !== 0 || acceptsHost(host)) return '';
+  if (acceptsHost(valueOf(fields, ':authority') ?? valueOf(fields, 'host'))) return '';
   return (
     'the Host header names another server; connect by IP address or localhost, or start this ' +
     'server with --certs-dir'
