@@ -55,12 +55,12 @@ const ROWS: readonly Row[] = [
     'correct the host name, or use an IP address',
   ],
   [
-    /KeyValueService\//,
+    /(^|: )\/kvs\.v1\.KeyValueService\//,
     (address) => `${address} is a view leader, not a server`,
     'give this address to --leader, and leave out --server',
   ],
   [
-    /unimplemented|status code 4\d\d|not SETTINGS|Protocol error/i,
+    /unimplemented|not implement|unknown service|status code 4\d\d|not SETTINGS|Protocol error/i,
     (address) => `${address} is not a kvs process`,
     'correct the address: use the --listen port of a view leader or a server',
     NOT_SERVED,

@@ -10,6 +10,12 @@ test.each([
   ['connect ECONNREFUSED 10.0.0.1:1', false, 'connection refused at a:1'],
   ['view leader: connect ECONNREFUSED 10.0.0.2:2', true, 'connection refused at 10.0.0.2:2'],
   [NOT_SERVED, false, 'a:1 is not a kvs process'],
+  ['unknown service kvs.v1.KeyValueService', false, 'a:1 is not a kvs process'],
+  [
+    'The server does not implement the method /kvs.v1.KeyValueService/Get',
+    false,
+    'a:1 is not a kvs process',
+  ],
   ['/kvs.v1.KeyValueService/Get is not served here', false, 'a:1 is a view leader, not a server'],
 ])('"%s" (relayed: %s) is explained, with a hint', (details, isRelayed, what) => {
   expect(causeOf(details, 'a:1', false, isRelayed)).toEqual({
