@@ -1,4 +1,6 @@
+import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -169,13 +171,22 @@ describe('import', () => {
     expect(column.stderr).toMatch(/NO_COLUMN.*a,b/);
   });
 
-  test('a file whose last row is not UTF-8 is refused before anything is sent', async () => {
-    const rows = Array.from({ length: 400 }, (_, id) => `${id},${'x'.repeat(1000)}\n`).join('');
-    const path = file('late.csv', Buffer.from(`id,price\n${rows}400,\xa33\n`, 'latin1'));
-    const told = await kvsClient(['import', path]);
-    expect(told).toMatchObject({ code: 1, targets: [] });
-    expect(told.stderr).toMatch(/BAD_FILE.*--encoding/);
-  });
+  test.each(['a file', 'standard input', 'a named pipe'])(
+    '%s whose last row is not UTF-8 is refused before anything is sent',
+    async (kind) => {
+      const rows = Array.from({ length: 400 }, (_, id) => `${id},${'x'.repeat(1000)}\n`).join('');
+      const bytes = Buffer.from(`id,price\n${rows}400,\xa33\n`, 'latin1');
+      const pipe = join(directory, 'late.pipe');
+      if (kind === 'a named pipe') execFileSync('mkfifo', [pipe]);
+      const path = { 'a file': file('late.csv', bytes), 'a named pipe': pipe }[kind] ?? '-';
+      const [told] = await Promise.all([
+        kvsClient(['import', path], { stdin: [bytes.subarray(0, -3), bytes.subarray(-3)] }),
+        path === pipe && writeFile(pipe, bytes),
+      ]);
+      expect(told).toMatchObject({ code: 1, targets: [] });
+      expect(told.stderr).toMatch(/BAD_FILE.*--encoding/);
+    },
+  );
 
   test('Ctrl-C prints the summary, although writes are still unanswered', async () => {
     const interrupt = new AbortController();

@@ -20,7 +20,7 @@ export interface Fakes {
   readonly answering?: string[];
   readonly leaders?: ListLeadersResponse;
   readonly trial?: Partial<Trial>;
-  readonly stdin?: string | Buffer;
+  readonly stdin?: string | Buffer | Buffer[];
   readonly terminal?: boolean;
   /** Keys that are typed on a terminal, instead of `stdin`. */
   readonly keyboard?: Readable;
@@ -60,7 +60,7 @@ export async function kvsClient(argv: string[], fakes: Fakes = {}): Promise<Told
   const surroundings: Surroundings = {
     stdin:
       keyboard === undefined
-        ? Readable.from([Buffer.from(fakes.stdin ?? '')])
+        ? Readable.from([fakes.stdin ?? ''].flat().map((chunk) => Buffer.from(chunk)))
         : Object.assign(keyboard, { isTTY: true }),
     stdout,
     stderr,

@@ -1,19 +1,10 @@
 import { createReadStream, createWriteStream, statSync } from 'node:fs';
-import {
-  type FileHandle,
-  link,
-  mkdtemp,
-  open,
-  readdir,
-  rename,
-  rm,
-  writeFile,
-} from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
+import { type FileHandle, link, open, readdir, rename, rm } from 'node:fs/promises';
+import { dirname } from 'node:path';
 import type { Readable, Writable } from 'node:stream';
 
 import { CommandError, Exit } from '../exit-code.js';
+import { chunksOf, copyOf } from '../files/read-twice.js';
 import { draftOf, errorOfDraft, refuseExisting } from '../files/whole-files.js';
 
 /** Where a backup goes. A failure of any method aborts the backup. */
@@ -121,24 +112,8 @@ export async function withCopy(
   source: BackupSource,
   use: (copy: BackupSource) => Promise<void>,
 ): Promise<void> {
-  const directory = await mkdtemp(join(tmpdir(), 'kvs-restore-'));
-  // Without a name, the file disappears when this process exits in any way.
-  await using file = await open(join(directory, 'backup'), 'wx+', 0o600).finally(() =>
-    rm(directory, { recursive: true }),
-  );
-  await writeFile(file, source.read());
-  async function* read(): AsyncGenerator<Uint8Array> {
-    for (let position = 0; ;) {
-      const { buffer, bytesRead } = await file.read({
-        buffer: Buffer.allocUnsafe(CHUNK_BYTES),
-        position,
-      });
-      if (bytesRead === 0) return;
-      position += bytesRead;
-      yield buffer.subarray(0, bytesRead);
-    }
-  }
-  await use({ name: source.name, isRepeatable: true, read });
+  await using file = await copyOf(source.read());
+  await use({ name: source.name, isRepeatable: true, read: () => chunksOf(file, CHUNK_BYTES) });
 }
 
 /** Writes into `partial`, so that a file with the name of the backup is always complete. */

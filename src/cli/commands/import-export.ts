@@ -1,5 +1,5 @@
-import { createReadStream, type ReadStream, statSync } from 'node:fs';
-import { open } from 'node:fs/promises';
+import { type FileHandle, open } from 'node:fs/promises';
+import { addAbortSignal, type Readable } from 'node:stream';
 
 import { type Command, InvalidArgumentError, Option } from 'commander';
 
@@ -13,10 +13,12 @@ import { type Keys, keysIn } from '../client/keys.js';
 import { Progress } from '../client/progress.js';
 import type { Session } from '../client/session.js';
 import { NewKeys } from '../files/new-keys.js';
+import { chunksOf, copyOf } from '../files/read-twice.js';
 import { WritePool } from '../files/write-pool.js';
 import { NO_TTL } from '../../core/common/operation.js';
 
 const PROBLEMS_SHOWN = 10;
+const CHUNK_BYTES = 64 * 1024;
 /** Most keys that are remembered to find duplicate rows. Later rows are not compared. */
 const MOST_KEYS = 10_000_000;
 /** Number of records whose times to live an export reads at once from an ordered namespace. */
@@ -90,43 +92,38 @@ function parseEncoding(text: string): string {
 async function importFile(session: Session, file: string, options: ImportOptions): Promise<void> {
   const { stdin, stderr, interrupted } = session.surroundings;
   const prefix = Buffer.from(session.key(options.prefix)).toString('latin1');
-  const source = file === '-' ? stdin : await openFile(file);
+  await using input = await openInput(file, stdin, interrupted);
   const { openRows, textOf } = await import('../files/import-file.js');
-  try {
-    const { format, found, rows } = await openRows(source, options);
-    // A wrong encoding may show only near the end. A pipe cannot be read twice.
-    if (file !== '-' && statSync(file, { throwIfNoEntry: false })?.isFile() === true) {
-      for await (const _ of textOf(createReadStream(file), options)) interrupted.throwIfAborted();
+  const { format, found, rows } = await openRows(chunksOf(input, CHUNK_BYTES), options);
+  // A wrong encoding may show only near the end.
+  for await (const _ of textOf(chunksOf(input, CHUNK_BYTES), options)) interrupted.throwIfAborted();
+  session.output.note(`${file === '-' ? 'standard input' : file}: ${found}`);
+  session.hasBacklog = true;
+  await session.withClient(async (client) => {
+    const progress = new Progress(stderr, 'import:');
+    const load = new Load(client, session.namespace, prefix, progress);
+    await session.untilInterrupted(load.run(rows, interrupted));
+    progress.end();
+    const isWhole = load.stopped === null && !interrupted.aborted;
+    if (load.records + load.failed === 0 && isWhole && format !== 'export') {
+      throw badFile(
+        'the file has no rows',
+        'if its only line is data and not a header, name the columns with --columns',
+      );
     }
-    session.output.note(`${file === '-' ? 'standard input' : file}: ${found}`);
-    session.hasBacklog = true;
-    await session.withClient(async (client) => {
-      const progress = new Progress(stderr, 'import:');
-      const load = new Load(client, session.namespace, prefix, progress);
-      await session.untilInterrupted(load.run(rows, interrupted));
-      progress.end();
-      const isWhole = load.stopped === null && !interrupted.aborted;
-      if (load.records + load.failed === 0 && isWhole && format !== 'export') {
-        throw badFile(
-          'the file has no rows',
-          'if its only line is data and not a header, name the columns with --columns',
-        );
-      }
-      await printImport(session, load);
-    });
-  } finally {
-    source.destroy();
-  }
+    await printImport(session, load);
+  });
 }
 
-/** Opens the file first, so that a wrong name is reported at once. */
-async function openFile(file: string): Promise<ReadStream> {
+/** Opens a file, or a copy of all that a pipe delivers. */
+async function openInput(file: string, stdin: Readable, signal: AbortSignal): Promise<FileHandle> {
+  if (file === '-') return copyOf(addAbortSignal(signal, stdin));
   const handle = await open(file);
-  if ((await handle.stat()).isDirectory()) {
-    await handle.close();
-    throw Object.assign(new Error('is a directory'), { code: 'EISDIR', path: file });
-  }
-  return handle.createReadStream();
+  const stats = await handle.stat();
+  if (stats.isFile()) return handle;
+  if (!stats.isDirectory()) return copyOf(handle.createReadStream({ signal }));
+  await handle.close();
+  throw Object.assign(new Error('is a directory'), { code: 'EISDIR', path: file });
 }
 
 async function printImport(session: Session, load: Load): Promise<void> {
