@@ -83,20 +83,36 @@ export function parseVersion(text: string): number {
   throw new InvalidArgumentError('Write a version as get and set print it; 0 means absent.');
 }
 
-/**
- * Creates an option that the environment can set, too: `--down-after` is also `KVS_DOWN_AFTER`. For
- * whole programs only, as a forgotten variable must not change what one command does. The program
- * must call `readSettings`.
- */
-export function setting(flags: string, description: string): Option {
-  const option = new Option(flags, description);
-  return option.env(`KVS_${option.name().replaceAll('-', '_').toUpperCase()}`);
+/** The values that a setting takes. */
+interface SettingValues {
+  readonly parse?: (text: string) => unknown;
+  readonly choices?: readonly string[];
+  /** The default. */
+  readonly usual?: unknown;
+  /** The default as the help shows it. Without `usual`, it is parsed. */
+  readonly usualText?: string;
+}
+
+/** The top command of a program. */
+export class Program extends Command {
+  /**
+   * Adds an option that the environment can set, too: `--down-after` is also `KVS_DOWN_AFTER`. For
+   * whole programs only, as a forgotten variable must not change what one command does. The program
+   * must call `readSettings`.
+   */
+  setting(flags: string, description: string, values: SettingValues = {}): this {
+    const { parse, choices, usualText, usual = usualText && parse?.(usualText) } = values;
+    const option = new Option(flags, description).default(usual, usualText);
+    if (parse !== undefined) option.argParser(parse);
+    if (choices !== undefined) option.choices(choices);
+    return this.addOption(option.env(`KVS_${option.name().replaceAll('-', '_').toUpperCase()}`));
+  }
 }
 
 /** Creates a program that throws errors instead of printing them, to unify format and codes. */
-export function makeProgram(name: string, description: string): Command {
+export function makeProgram(name: string, description: string): Program {
   ensureHome();
-  const program = new Command(name)
+  const program = new Program(name)
     .description(description)
     .version(BUILD.name, '--version', 'print the version')
     .helpOption('-h, --help', 'print this help')

@@ -9,7 +9,6 @@ import { afterAll, expect, test } from '@jest/globals';
 import { daemonProgram } from '../../src/cli/daemons/daemon.js';
 import { recordLaunch } from '../../src/cli/daemons/launch.js';
 import { addLocationOptions } from '../../src/cli/daemons/location.js';
-import { setting } from '../../src/cli/options.js';
 import { readSettings } from '../../src/cli/setting-sources.js';
 
 const directory = mkdtempSync(join(tmpdir(), 'kvs-settings-'));
@@ -22,7 +21,7 @@ interface Sources {
 }
 
 async function read({ argv = [], env = {}, yaml = '' }: Sources): Promise<Record<string, unknown>> {
-  const program = daemonProgram('kvs-server', '').addOption(setting('--data-dir <directory>', ''));
+  const program = daemonProgram('kvs-server', '').setting('--data-dir <directory>', '');
   addLocationOptions(program);
   const launchOf = recordLaunch(program);
   const config = join(directory, 'settings.yaml');

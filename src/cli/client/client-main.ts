@@ -30,7 +30,7 @@ import { Exit, type Failure, failureOf } from '../exit-code.js';
 import { withClusterFlags } from './advice.js';
 import { ALIASES } from '../habits.js';
 import { groupHelp } from '../help-groups.js';
-import { makeProgram, parseDuration, setting, usageFailure, withoutArguments } from '../options.js';
+import { makeProgram, parseDuration, usageFailure, withoutArguments } from '../options.js';
 import { Output } from '../output.js';
 import { runProgram } from './run-program.js';
 import { readSettings } from '../setting-sources.js';
@@ -170,56 +170,39 @@ function makeClientProgram(surroundings: Surroundings): Command {
     .configureOutput({
       writeErr: (text) => void surroundings.stderr.write(escapeText(text)),
     })
-    .addOption(
-      setting(
-        '--leader <host[:port],…>',
-        'addresses of view leaders or servers, one name for all, or kvs://HOST:PORT/NAMESPACE; ' +
-          'default: KVS_URL, KVS_LEADER or 127.0.0.1:7400',
-      ),
+    .setting(
+      '--leader <host[:port],…>',
+      'addresses of view leaders or servers, one name for all, or kvs://HOST:PORT/NAMESPACE; ' +
+        'default: KVS_URL, KVS_LEADER or 127.0.0.1:7400',
     )
-    .addOption(
-      setting('--server <host:port>', 'send all requests to this server, which forwards them'),
-    )
+    .setting('--server <host:port>', 'send all requests to this server, which forwards them')
     .addOption(
       // KVS_DATA_DIR is set where a server runs, so it must not count here.
       new Option('--data-dir <directory>', 'use the embedded store in this directory, open or not'),
     )
-    .addOption(
-      setting('--certs-dir <directory>', 'directory with ca.crt and the certificate of the user'),
+    .setting('--certs-dir <directory>', 'directory with ca.crt and the certificate of the user')
+    .setting('--user <name>', 'user whose certificate is used; default: the only one there')
+    .setting('--token-file <file>', 'file with a token, which replaces the certificate of a user')
+    .setting('--backup-key-file <file>', 'key that encrypts and authenticates backups')
+    .setting(
+      '-n, --namespace <name>',
+      'namespace of the keys; default: that of the URL, or default',
     )
-    .addOption(
-      setting('--user <name>', 'user whose certificate is used; default: the only one there'),
+    .setting('--key-format <format>', 'format of keys in arguments and in the output', {
+      choices: ['text', 'hex', 'base64'],
+      usual: 'text',
+    })
+    .setting(
+      '--timeout <duration>',
+      'longest time that an operation may take; if it is not set, writes of import, restore, ' +
+        'bench and del may wait for 60s while the cluster makes progress',
+      { parse: parseTimeout, usualText: '5s' },
     )
-    .addOption(
-      setting('--token-file <file>', 'file with a token, which replaces the certificate of a user'),
-    )
-    .addOption(setting('--backup-key-file <file>', 'key that encrypts and authenticates backups'))
-    .addOption(
-      setting(
-        '-n, --namespace <name>',
-        'namespace of the keys; default: that of the URL, or default',
-      ),
-    )
-    .addOption(
-      setting('--key-format <format>', 'format of keys in arguments and in the output')
-        .choices(['text', 'hex', 'base64'])
-        .default('text'),
-    )
-    .addOption(
-      setting(
-        '--timeout <duration>',
-        'longest time that an operation may take; if it is not set, writes of import, restore, ' +
-          'bench and del may wait for 60s while the cluster makes progress',
-      )
-        .argParser(parseTimeout)
-        .default(5000, '5s'),
-    )
-    .addOption(
-      setting('-o, --output <format>', 'text for people, wide for whole tables, json for programs')
-        .choices(['text', 'wide', 'json'])
-        .default('text'),
-    )
-    .addOption(setting('--config <file>', 'YAML file with values for these options'))
+    .setting('-o, --output <format>', 'text for people, wide for whole tables, json for programs', {
+      choices: ['text', 'wide', 'json'],
+      usual: 'text',
+    })
+    .setting('--config <file>', 'YAML file with values for these options')
     .addHelpText('after', '\nExample:\n  $ kvs-client --leader 127.0.0.1:7400 set greeting hello');
 }
 

@@ -56,10 +56,8 @@ export function addBenchCommand(program: Command, session: Session): void {
   program
     .command('bench')
     .description('measure the throughput and latency of reads and writes')
-    .addOption(
-      new Option('--workload <a…f|file>', 'a YCSB workload, or a file with workloads').default('a'),
-    )
-    .addOption(new Option('--mix <name>', 'name of the workload within the file'))
+    .option('--workload <a…f|file>', 'a YCSB workload, or a file with workloads', 'a')
+    .option('--mix <name>', 'name of the workload within the file')
     .addOption(
       new Option(
         '--duration <duration>',
@@ -68,26 +66,22 @@ export function addBenchCommand(program: Command, session: Session): void {
         .argParser(parseDuration)
         .default(10_000, '10s'),
     )
-    .addOption(
-      new Option('--concurrency <number>', 'number of operations in flight')
-        .argParser(wholeNumber(1, MOST_AT_ONCE))
-        .default(64),
+    .option(
+      '--concurrency <number>',
+      'number of operations in flight',
+      wholeNumber(1, MOST_AT_ONCE),
+      64,
     )
-    .addOption(
-      new Option('--records <number>', 'number of keys')
-        .argParser(wholeNumber(1, MOST_RECORDS))
-        .default(10_000),
+    .option('--records <number>', 'number of keys', wholeNumber(1, MOST_RECORDS), 10_000)
+    .option(
+      '--value-size <size>',
+      'size of a value; default: 128 bytes, or as in the file',
+      parseValueSize,
     )
-    .addOption(
-      new Option(
-        '--value-size <size>',
-        'size of a value; default: 128 bytes, or as in the file',
-      ).argParser(parseValueSize),
-    )
-    .addOption(
-      new Option('--rate <number>', 'operations started per second; default: no limit').argParser(
-        wholeNumber(1, 10_000_000),
-      ),
+    .option(
+      '--rate <number>',
+      'operations started per second; default: no limit',
+      wholeNumber(1, 10_000_000),
     )
     .addOption(
       new Option(
@@ -95,8 +89,8 @@ export function addBenchCommand(program: Command, session: Session): void {
         'text that all keys begin with; a random part follows',
       ).default('', 'none'),
     )
-    .addOption(new Option('--keep', 'do not delete the keys at the end'))
-    .addOption(new Option('--no-load', 'use the keys that --keep has left under --prefix'))
+    .option('--keep', 'do not delete the keys at the end')
+    .option('--no-load', 'use the keys that --keep has left under --prefix')
     .addHelpText('after', EXAMPLES)
     .action((options: BenchOptions) => bench(session, options));
 }

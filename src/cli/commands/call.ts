@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline';
 
 import type { DescMessage, DescMethod, DescService } from '@bufbuild/protobuf';
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 
 import type { ReflectedProcess } from '../call/reflected-process.js';
 import { MemberState } from '../../core/view/view.js';
@@ -35,7 +35,7 @@ export function addCallCommand(program: Command, session: Session): void {
     .description('call any gRPC method of the cluster, or list the methods')
     .argument('[rpc]', 'SERVICE/METHOD, or SERVICE to list its methods')
     .argument('[json]', 'the request; - reads it from standard input')
-    .addOption(new Option('--describe', 'print the fields of the request instead of calling'))
+    .option('--describe', 'print the fields of the request instead of calling')
     .addHelpText('after', HELP)
     .action((rpc = '', json: string | undefined, options: { describe?: boolean }) =>
       call(session, rpc, json, options.describe === true),

@@ -1,4 +1,4 @@
-import { type Command, InvalidArgumentError, Option } from 'commander';
+import { type Command, InvalidArgumentError } from 'commander';
 
 import type { Session } from '../client/session.js';
 import type { CertificateFile, IssueOptions } from '../files/certs-directory.js';
@@ -121,11 +121,10 @@ function issuing(command: Command): Command {
 /** Adds the options of all commands that create certificates. */
 function creating(command: Command, validity: string, force: string): Command {
   return command
-    .addOption(
-      new Option(
-        '--expires <duration>',
-        `time until the certificate expires, such as 90d; default: ${validity}`,
-      ).argParser(parseValidity),
+    .option(
+      '--expires <duration>',
+      `time until the certificate expires, such as 90d; default: ${validity}`,
+      parseValidity,
     )
     .option('--force', force);
 }

@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 
 import { isReporting, machinesOf, memberStateOf, stateInView } from '../../client/health.js';
 import type { Bytes } from '../../client/index.js';
@@ -40,7 +40,7 @@ export function addClusterCommands(program: Command, session: Session): void {
   const view = program
     .command('view')
     .description('show the current view of the cluster')
-    .addOption(new Option('--watch', 'print a line for each new view until interrupted'))
+    .option('--watch', 'print a line for each new view until interrupted')
     .addHelpText('after', '\nExample:\n  $ kvs-client view --watch')
     .action((options: { watch?: boolean }) => showView(session, options.watch === true));
   addChangeCommand(view, session);

@@ -74,11 +74,7 @@ export function addDataCommands(program: Command, session: Session): void {
       ]),
     )
     .addOption(ifVersion())
-    .addOption(
-      new Option('--ttl <duration>', 'let the value expire after this time').argParser(
-        parseDuration,
-      ),
-    )
+    .option('--ttl <duration>', 'let the value expire after this time', parseDuration)
     .addOption(
       new Option(
         '--lease <lease>',
@@ -116,11 +112,10 @@ export function addDataCommands(program: Command, session: Session): void {
     .description('add a number to the value of a key, and print the sum')
     .argument('<key>', 'a key that does not exist counts as 0')
     .argument('[number]', 'a whole number, such as 5 or -5', parseAmount, 1)
-    .addOption(
-      new Option(
-        '--ttl-if-new <duration>',
-        'if the key does not exist, let it expire after this time',
-      ).argParser(parseDuration),
+    .option(
+      '--ttl-if-new <duration>',
+      'if the key does not exist, let it expire after this time',
+      parseDuration,
     )
     .option('--if-not-negative', 'change nothing if the sum would be below 0')
     .addHelpText('after', '\nExample:\n  $ kvs-client add alice --ttl-if-new 1m')
@@ -134,12 +129,11 @@ export function addDataCommands(program: Command, session: Session): void {
       '[key value...]',
       'keys and values in turn; one value may be - to read standard input',
     )
-    .addOption(new Option('--del <key>', 'also delete this key (repeatable)').argParser(gather))
-    .addOption(
-      new Option(
-        '--if <key=version>',
-        'only if the key has this version; 0: the key does not exist (repeatable)',
-      ).argParser(gather),
+    .option('--del <key>', 'also delete this key (repeatable)', gather)
+    .option(
+      '--if <key=version>',
+      'only if the key has this version; 0: the key does not exist (repeatable)',
+      gather,
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client setr from 90 to 110 --if from=4294967301')
     .action((pairs: string[], options: { del?: string[]; if?: string[] }) =>

@@ -29,14 +29,12 @@ export function addKeyCommands(program: Command, session: Session): void {
   withRange(program.command('scan'))
     .description('print records in the order of their keys')
     .addOption(limitOption())
-    .addOption(
-      new Option(
-        '--cursor <cursor>',
-        'continue where a scan with --limit stopped; in an ordered namespace at its revision',
-      ),
+    .option(
+      '--cursor <cursor>',
+      'continue where a scan with --limit stopped; in an ordered namespace at its revision',
     )
     .addOption(keysOnlyOption())
-    .addOption(new Option('--reverse', 'begin with the last key'))
+    .option('--reverse', 'begin with the last key')
     .addOption(atRevision())
     .addHelpText('after', '\nExample:\n  $ kvs-client scan navaid/ --limit 10 --keys-only')
     .action((prefix: string, options: ScanCommandOptions) => scan(session, prefix, options));
@@ -47,7 +45,7 @@ export function addKeyCommands(program: Command, session: Session): void {
     .action((prefix: string, options: ScanCommandOptions) => count(session, prefix, options));
   withRange(program.command('clear'))
     .description('delete the keys of a range, however many they are; not as one transaction')
-    .addOption(new Option('--all', 'delete all keys of the namespace'))
+    .option('--all', 'delete all keys of the namespace')
     .addHelpText('after', '\nExample:\n  $ kvs-client clear cache/')
     .action((prefix: string, options: ClearOptions) => clear(session, prefix, options));
   program
@@ -76,8 +74,8 @@ export function addKeyCommands(program: Command, session: Session): void {
 function withRange(command: Command): Command {
   return command
     .argument('[prefix]', 'only keys that begin with this text', '')
-    .addOption(new Option('--start <key>', 'only keys from this one on'))
-    .addOption(new Option('--end <key>', 'only keys before this one'));
+    .option('--start <key>', 'only keys from this one on')
+    .option('--end <key>', 'only keys before this one');
 }
 
 export function limitOption(): Option {

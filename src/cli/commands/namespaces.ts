@@ -55,28 +55,21 @@ export function addNamespaceCommands(program: Command, session: Session): void {
         .choices(['hashed', 'ordered', 'causal'])
         .default('hashed'),
     )
-    .addOption(
-      new Option(
-        '--ttl <duration>',
-        'values expire after this time, unless `set --ttl` gives another; default: never',
-      ).argParser(parseDuration),
+    .option(
+      '--ttl <duration>',
+      'values expire after this time, unless `set --ttl` gives another; default: never',
+      parseDuration,
     )
-    .addOption(
-      new Option(
-        '--replicas <number>',
-        'number of copies of each value; default: as in the whole cluster',
-      ).argParser(wholeNumber(1, LIMITS.replicas)),
+    .option(
+      '--replicas <number>',
+      'number of copies of each value; default: as in the whole cluster',
+      wholeNumber(1, LIMITS.replicas),
     )
-    .addOption(
-      new Option('--history <duration>', 'keep former values for this time; default: 1h').argParser(
-        parseDuration,
-      ),
-    )
-    .addOption(
-      new Option(
-        '--history-size <size>',
-        'remove former values earlier if all values take more; default: 1GiB',
-      ).argParser(parseSize),
+    .option('--history <duration>', 'keep former values for this time; default: 1h', parseDuration)
+    .option(
+      '--history-size <size>',
+      'remove former values earlier if all values take more; default: 1GiB',
+      parseSize,
     )
     .addOption(quotaOption('default: off'))
     .option('--previous', 'in a hashed namespace: log replaced values, for `watch --previous`')

@@ -178,17 +178,15 @@ function addLeaseCommands(program: Command, session: Session): void {
 /** Adds the options of commands that wait for a lock. */
 function withWaitOptions(command: Command): Command {
   return command
-    .addOption(
-      new Option(
-        '--ttl <duration>',
-        'time after which the lock expires if it is not renewed; default: 10s',
-      ).argParser(parseDuration),
+    .option(
+      '--ttl <duration>',
+      'time after which the lock expires if it is not renewed; default: 10s',
+      parseDuration,
     )
-    .addOption(
-      new Option(
-        '--wait <duration>',
-        'longest wait for the lock; 0: only if it is free. Default: no limit',
-      ).argParser((text) => (/^0(?:ms|s|m|h|d)?$/.test(text) ? 0 : parseDuration(text))),
+    .option(
+      '--wait <duration>',
+      'longest wait for the lock; 0: only if it is free. Default: no limit',
+      (text) => (/^0(?:ms|s|m|h|d)?$/.test(text) ? 0 : parseDuration(text)),
     );
 }
 

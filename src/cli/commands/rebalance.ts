@@ -1,6 +1,6 @@
 import { reportedIn } from '../../client/health.js';
 import { escapeLine } from '../../runtime/escapes.js';
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 
 import {
   comparePolicies,
@@ -46,25 +46,21 @@ export function addRebalanceCommands(program: Command, session: Session): void {
     .description(
       'show how evenly each policy spreads data, and what moves when a server joins or leaves',
     )
-    .addOption(
-      new Option(
-        '--servers <number>',
-        'number of servers, all of the same weight; default: those that are up',
-      ).argParser(wholeNumber(2, MOST_ADDED)),
+    .option(
+      '--servers <number>',
+      'number of servers, all of the same weight; default: those that are up',
+      wholeNumber(2, MOST_ADDED),
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client placement compare --servers 10')
     .action((options: { servers?: number }) => compare(session, options.servers));
   placement
     .command('preview')
     .description('show what would move if servers joined or left; changes nothing')
-    .addOption(
-      new Option('--add <number>', 'number of new servers').argParser(wholeNumber(1, MOST_ADDED)),
-    )
-    .addOption(
-      new Option(
-        '--remove <server>',
-        'number, id or address of a server that leaves (repeatable)',
-      ).argParser(gather),
+    .option('--add <number>', 'number of new servers', wholeNumber(1, MOST_ADDED))
+    .option(
+      '--remove <server>',
+      'number, id or address of a server that leaves (repeatable)',
+      gather,
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client placement preview --add 1')
     .action((options: { add?: number; remove?: string[] }) =>

@@ -52,18 +52,16 @@ export function addServerCommands(program: Command, session: Session): void {
     .command('drain')
     .description('move the data of a server to other servers, so that it can be stopped')
     .argument('<server>', 'number, id or address, as `members -o wide` shows them')
-    .addOption(new Option('--undo', 'cancel the drain: the server gets its share of the data back'))
+    .option('--undo', 'cancel the drain: the server gets its share of the data back')
     .addOption(new Option('--dry-run', 'only show what would move').conflicts('undo'))
-    .addOption(new Option('--no-wait', 'return without waiting until the data has moved'))
+    .option('--no-wait', 'return without waiting until the data has moved')
     .addHelpText('after', '\nExample:\n  $ kvs-client server drain 3')
     .action((id: string, options: DrainOptions) => drain(session, id, options));
   server
     .command('remove')
     .description('remove a server that is gone for good; its copies are rebuilt on other servers')
     .argument('<server>', 'number, id or address, as `members -o wide` shows them')
-    .addOption(
-      new Option('--accept-data-loss', 'also if it has the only in-sync copy of some buckets'),
-    )
+    .option('--accept-data-loss', 'also if it has the only in-sync copy of some buckets')
     .addOption(
       new Option('--dry-run', 'only show what would be lost, and what would move').conflicts(
         'acceptDataLoss',
@@ -78,9 +76,7 @@ export function addServerCommands(program: Command, session: Session): void {
         'which the replicas lack',
     )
     .argument('<servers...>', 'numbers, ids or addresses, as `status` names them')
-    .addOption(
-      new Option('--accept-data-loss', 'give these writes up; otherwise only name the loss'),
-    )
+    .option('--accept-data-loss', 'give these writes up; otherwise only name the loss')
     .addHelpText('after', '\nExample:\n  $ kvs-client server resume 1 2')
     .action((names: string[], options: RemoveOptions) => resume(session, names, options));
 }

@@ -1,4 +1,4 @@
-import { type Command, InvalidArgumentError, Option } from 'commander';
+import { type Command, InvalidArgumentError } from 'commander';
 
 import {
   type SettingsChange,
@@ -34,7 +34,7 @@ export function addSettingsCommands(program: Command, session: Session): void {
     .command('set')
     .description(`change settings: ${Object.keys(SETTINGS).join(', ')}`)
     .argument('<name=value...>', 'such as replicas=5 min-in-sync=2 rebalance-rate=16MiB')
-    .addOption(new Option('--dry-run', 'only show what the change would do, and what would move'))
+    .option('--dry-run', 'only show what the change would do, and what would move')
     .addHelpText('after', '\nExample:\n  $ kvs-client settings set replicas=5 --dry-run')
     .action((pairs: string[], options: { dryRun?: boolean }) =>
       change(session, pairs, options.dryRun === true),

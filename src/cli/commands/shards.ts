@@ -1,4 +1,4 @@
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 
 import { LIMITS } from '../../core/common/limits.js';
 import type { Shard } from '../../client/index.js';
@@ -44,7 +44,7 @@ export function addShardCommands(program: Command, session: Session): void {
     .command('reshard')
     .description('change the number of shards; each gets as many servers as a write needs copies')
     .argument('<count>', 'the new number of shards', number)
-    .addOption(new Option('--dry-run', 'only show what would move'))
+    .option('--dry-run', 'only show what would move')
     .addHelpText('after', '\nExample:\n  $ kvs-client shards reshard 2 --dry-run')
     .action((shardCount: number, options: { dryRun?: boolean }) =>
       reshard(session, shardCount, options.dryRun === true),

@@ -1,4 +1,4 @@
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 
 import type { Session, Surroundings } from '../client/session.js';
 
@@ -33,7 +33,7 @@ export function addShellCommand(program: Command, session: Session, run: RunInSh
   program
     .command('shell')
     .description('run commands line by line over one connection')
-    .addOption(new Option('--no-history', 'neither read nor write the history file'))
+    .option('--no-history', 'neither read nor write the history file')
     .addHelpText('after', HELP)
     .action(async ({ history }: { history: boolean }) => {
       const { Shell } = await import('../shell/shell.js');

@@ -94,11 +94,7 @@ function addTokenCommands(program: Command, session: Session): void {
     .command('create')
     .description('create a token and print it; other tokens of the user stay valid')
     .argument('<name>', 'name of the user, who gets permissions with `user grant`')
-    .addOption(
-      new Option('--expires <duration>', 'time until it expires; default: never').argParser(
-        parseDuration,
-      ),
-    )
+    .option('--expires <duration>', 'time until it expires; default: never', parseDuration)
     .option('--file <file>', 'write it to a new file that only you can read, not to the output')
     .addHelpText(
       'after',

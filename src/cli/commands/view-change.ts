@@ -1,4 +1,4 @@
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 
 import { hasLeft, isDraining, isExpected, MemberState, stageOf } from '../../core/view/view.js';
 import type { ViewChangeStatus } from '../../wire/gen/kvs/v1/leader.js';
@@ -24,8 +24,8 @@ export function addChangeCommand(view: Command, session: Session): void {
       '--servers <list>',
       'numbers, ids or addresses, separated by commas; servers may be stopped, or yet to join',
     )
-    .addOption(new Option('--dry-run', 'only show what would move'))
-    .addOption(new Option('--no-wait', 'return without waiting until the data has moved'))
+    .option('--dry-run', 'only show what would move')
+    .option('--no-wait', 'return without waiting until the data has moved')
     .addHelpText(
       'after',
       '\nExample:\n  $ kvs-client view change --servers 127.0.0.1:7401,127.0.0.1:7402 --dry-run',

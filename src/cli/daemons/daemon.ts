@@ -18,7 +18,7 @@ import {
 import { makeLogger } from '../../runtime/make-logger.js';
 import { escapeLine } from '../../runtime/escapes.js';
 import { CommandError, Exit, failureJson, failureLine, failureOf } from '../exit-code.js';
-import { makeProgram, parseSize, setting, usageFailure, wholeNumber } from '../options.js';
+import { makeProgram, parseSize, type Program, usageFailure, wholeNumber } from '../options.js';
 import { readSettings } from '../setting-sources.js';
 import { notifyManager } from './systemd.js';
 import { checkedOutput } from '../standard-output.js';
@@ -90,56 +90,44 @@ export const DAEMON_HELP_GROUPS = {
 };
 
 /** Creates a program with the options that both daemons have. */
-export function daemonProgram(name: string, description: string): Command {
+export function daemonProgram(name: string, description: string): Program {
   return makeProgram(name, description)
     .allowExcessArguments(false)
-    .addOption(
-      setting('--log-level <level>', 'least severe messages that are logged')
-        .choices([...LOG_LEVELS])
-        .default('info'),
+    .setting('--log-level <level>', 'least severe messages that are logged', {
+      choices: LOG_LEVELS,
+      usual: 'info',
+    })
+    .setting('--log-format <format>', 'format of the log, the ready line and errors', {
+      choices: ['text', 'json'],
+      usual: 'text',
+    })
+    .setting(
+      '--ports-file <file>',
+      'file that holds the addresses and the process id, as JSON, while the process is ready',
     )
-    .addOption(
-      setting('--log-format <format>', 'format of the log, the ready line and errors')
-        .choices(['text', 'json'])
-        .default('text'),
+    .setting(
+      '--certs-dir <directory>',
+      'directory with ca.crt, node.crt and node.key; all connections are then encrypted, and ' +
+        'clients need a certificate or a token',
     )
-    .addOption(
-      setting(
-        '--ports-file <file>',
-        'file that holds the addresses and the process id, as JSON, while the process is ready',
-      ),
+    .setting(
+      '--insecure',
+      'without certificates, listen also on addresses that other machines reach',
     )
-    .addOption(
-      setting(
-        '--certs-dir <directory>',
-        'directory with ca.crt, node.crt and node.key; all connections are then encrypted, and ' +
-          'clients need a certificate or a token',
-      ),
+    .setting(
+      '--audit-log <file>',
+      'file that records all changes by clients, and all requests refused for lack of permission',
     )
-    .addOption(
-      setting(
-        '--insecure',
-        'without certificates, listen also on addresses that other machines reach',
-      ),
-    )
-    .addOption(
-      setting(
-        '--audit-log <file>',
-        'file that records all changes by clients, and all requests refused for lack of permission',
-      ),
-    )
-    .addOption(
-      setting('--audit-size <size>', 'size at which the audit log begins a new file')
-        .argParser(auditSize)
-        .default(auditSize('64MiB'), '64MiB'),
-    )
-    .addOption(
-      setting('--audit-files <number>', 'number of files of the audit log that are kept')
-        .argParser(wholeNumber(2, 1000))
-        .default(8),
-    )
-    .addOption(setting('--check-config', 'check the settings, print them and exit'))
-    .addOption(setting('--config <file>', 'YAML file with values for these options'));
+    .setting('--audit-size <size>', 'size at which the audit log begins a new file', {
+      parse: auditSize,
+      usualText: '64MiB',
+    })
+    .setting('--audit-files <number>', 'number of files of the audit log that are kept', {
+      parse: wholeNumber(2, 1000),
+      usual: 8,
+    })
+    .setting('--check-config', 'check the settings, print them and exit')
+    .setting('--config <file>', 'YAML file with values for these options');
 }
 
 /**

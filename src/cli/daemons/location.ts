@@ -1,25 +1,23 @@
-import { type Command, InvalidArgumentError, type OptionValues } from 'commander';
+import { InvalidArgumentError, type OptionValues } from 'commander';
 
 import type { FailureDomains } from '../../core/view/failure-domains.js';
 import { thisMachine } from '../../runtime/machine-name.js';
-import { setting } from '../options.js';
+import { type Program } from '../options.js';
 
 const NAME_BYTES = 255;
 
 /** Adds the options that name the failure domains of a daemon. */
-export function addLocationOptions(program: Command): void {
+export function addLocationOptions(program: Program): void {
   program
-    .addOption(
-      setting('--zone <name>', 'zone of this process; copies are spread over zones first')
-        .argParser(domainName)
-        .default(''),
-    )
-    .addOption(
-      setting(
-        '--machine <name>',
-        'machine of this process; copies are spread over machines; default: from the boot id of ' +
-          'the kernel, or else the host name',
-      ).argParser(domainName),
+    .setting('--zone <name>', 'zone of this process; copies are spread over zones first', {
+      parse: domainName,
+      usual: '',
+    })
+    .setting(
+      '--machine <name>',
+      'machine of this process; copies are spread over machines; default: from the boot id of ' +
+        'the kernel, or else the host name',
+      { parse: domainName },
     );
 }
 

@@ -2,7 +2,7 @@ import { hostname, totalmem } from 'node:os';
 import process from 'node:process';
 import { setFlagsFromString } from 'node:v8';
 
-import { InvalidArgumentError, Option, type OptionValues } from 'commander';
+import { InvalidArgumentError, type OptionValues } from 'commander';
 
 import { WEIGHTS } from '../../core/view-leader/registration.js';
 import type { Logger } from '../../runtime/logger.js';
@@ -22,7 +22,7 @@ import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { groupHelp } from '../help-groups.js';
 import { directoryInUse, recordLaunch } from './launch.js';
 import { addLocationOptions, locationOptions } from './location.js';
-import { parseDuration, parseSize, setting, wholeNumber } from '../options.js';
+import { parseDuration, parseSize, wholeNumber } from '../options.js';
 
 const MEMORY_BYTES = { least: 64 * 2 ** 20, most: 8 * 2 ** 30 } as const;
 /** Share of the machine's memory that a server uses for caches by default. */
@@ -50,141 +50,102 @@ const HELP_GROUPS = {
 /** Runs `kvs-server` with the arguments after its name; resolves to its exit code. */
 export function main(argv: string[]): Promise<number> {
   const program = daemonProgram('kvs-server', 'A storage server of kvs.')
-    .addOption(
-      setting(
-        '--leader <host[:port],…>',
-        'addresses or URL of the view leader; default: KVS_URL; required without --dev',
-      ),
+    .setting(
+      '--leader <host[:port],…>',
+      'addresses or URL of the view leader; default: KVS_URL; required without --dev',
     )
-    .addOption(
-      new Option(
-        '--dev',
-        'run a whole store for development: a view leader and one server, by default at ' +
-          `${DEV_ADDRESS}; without --data-dir, the data is removed at exit`,
-      ),
+    .option(
+      '--dev',
+      'run a whole store for development: a view leader and one server, by default at ' +
+        `${DEV_ADDRESS}; without --data-dir, the data is removed at exit`,
     )
-    .addOption(
-      setting(
-        '--listen <host[:port]>',
-        'address for clients and other servers; default: as --advertise, or a free port on the ' +
-          'address from which this machine reaches the view leader',
-      ),
+    .setting(
+      '--listen <host[:port]>',
+      'address for clients and other servers; default: as --advertise, or a free port on the ' +
+        'address from which this machine reaches the view leader',
     )
-    .addOption(
-      setting(
-        '--advertise <host[:port]>',
-        'address under which clients and other servers reach this server; default: as --listen',
-      ),
+    .setting(
+      '--advertise <host[:port]>',
+      'address under which clients and other servers reach this server; default: as --listen',
     )
-    .addOption(
-      setting('--http <host[:port]>', 'address for health checks and metrics').default(
-        '127.0.0.1:0',
-      ),
+    .setting('--http <host[:port]>', 'address for health checks and metrics', {
+      usual: '127.0.0.1:0',
+    })
+    .setting(
+      '--data-dir <directory>',
+      'directory for the data; a new server starts with an empty one',
+      { usual: './kvs-server' },
     )
-    .addOption(
-      setting(
-        '--data-dir <directory>',
-        'directory for the data; a new server starts with an empty one',
-      ).default('./kvs-server'),
+    .setting('--weight <number>', 'share of the data, relative to other servers', {
+      parse: weight,
+      usual: 1,
+    })
+    .setting(
+      '--scrub-interval <duration>',
+      'least time between checks, each of which compares the replicas of some buckets',
+      { parse: parseDuration, usualText: '10s' },
     )
-    .addOption(
-      setting('--weight <number>', 'share of the data, relative to other servers')
-        .argParser(weight)
-        .default(1),
+    .setting(
+      '--memory <size>',
+      'memory for all caches together, from 64MiB to 8GiB; default: an eighth of what this ' +
+        'machine or its control group has',
+      { parse: memorySize },
     )
-    .addOption(
-      setting(
-        '--scrub-interval <duration>',
-        'least time between checks, each of which compares the replicas of some buckets',
-      )
-        .argParser(parseDuration)
-        .default(parseDuration('10s'), '10s'),
+    .setting(
+      '--min-free <size>',
+      'refuse writes other than deletes when the disk has less free space',
+      { parse: parseSize, usualText: '256MiB' },
     )
-    .addOption(
-      setting(
-        '--memory <size>',
-        'memory for all caches together, from 64MiB to 8GiB; default: an eighth of what this ' +
-          'machine or its control group has',
-      ).argParser(memorySize),
+    .setting(
+      '--if-damaged <action>',
+      'what a start does with a damaged data directory; replace: set it aside and copy from ' +
+        'other servers; auto: do so for a damaged table, if the cluster continues without ' +
+        'this server; salvage: serve damaged tables, to back up the only copy',
+      { choices: ['auto', 'refuse', 'replace', 'salvage'], usual: 'auto' },
     )
-    .addOption(
-      setting(
-        '--min-free <size>',
-        'refuse writes other than deletes when the disk has less free space',
-      )
-        .argParser(parseSize)
-        .default(parseSize('256MiB'), '256MiB'),
-    )
-    .addOption(
-      setting(
-        '--if-damaged <action>',
-        'what a start does with a damaged data directory; replace: set it aside and copy from ' +
-          'other servers; auto: do so for a damaged table, if the cluster continues without ' +
-          'this server; salvage: serve damaged tables, to back up the only copy',
-      )
-        .choices(['auto', 'refuse', 'replace', 'salvage'])
-        .default('auto'),
-    )
-    .addOption(
-      new Option(
-        '--migrate <directories...>',
-        'after NOT_MIGRATED: move the keys in the data directories of all servers of a stopped ' +
-          'cluster to the buckets of their hash tags, then exit',
-      ),
+    .option(
+      '--migrate <directories...>',
+      'after NOT_MIGRATED: move the keys in the data directories of all servers of a stopped ' +
+        'cluster to the buckets of their hash tags, then exit',
     )
     .option(
       '--extract <directory>',
       'copy the data of this stopped server into a new embedded store, then exit; ' +
         '`kvs-client --data-dir` reads it',
     )
-    .addOption(
-      setting(
-        '--client-operations <number>',
-        'operations/s for each client; a faster client is slowed down; 0: unlimited',
-      )
-        .argParser(wholeNumber(0, 1e9))
-        .default(0),
+    .setting(
+      '--client-operations <number>',
+      'operations/s for each client; a faster client is slowed down; 0: unlimited',
+      { parse: wholeNumber(0, 1e9), usual: 0 },
     )
-    .addOption(
-      setting(
-        '--client-bytes <size>',
-        'bytes/s of requests and responses for each client; 0: unlimited',
-      )
-        .argParser(parseSize)
-        .default(0),
+    .setting(
+      '--client-bytes <size>',
+      'bytes/s of requests and responses for each client; 0: unlimited',
+      { parse: parseSize, usual: 0 },
     )
-    .addOption(
-      setting('--client-connections <number>', 'connections of each client; 0: unlimited')
-        .argParser(wholeNumber(0, 1e9))
-        .default(0),
+    .setting('--client-connections <number>', 'connections of each client; 0: unlimited', {
+      parse: wholeNumber(0, 1e9),
+      usual: 0,
+    })
+    .setting(
+      '--etcd-listen <host:port>',
+      'with --dev, the address for clients of etcd; default: 127.0.0.1:2379, or a free port if ' +
+        'that is in use or --listen takes a free port',
     )
-    .addOption(
-      setting(
-        '--etcd-listen <host:port>',
-        'with --dev, the address for clients of etcd; default: 127.0.0.1:2379, or a free port if ' +
-          'that is in use or --listen takes a free port',
-      ),
+    .setting('--etcd-max-request <size>', "largest request to etcd's API", {
+      parse: parseSize,
+      usual: ETCD_DEFAULTS.requestBytes,
+      usualText: '1.5MiB',
+    })
+    .setting(
+      '--etcd-progress-interval <duration>',
+      "time between progress notifications to idle watches of etcd's API",
+      { parse: parseDuration, usual: ETCD_DEFAULTS.progressMs, usualText: '10m' },
     )
-    .addOption(
-      setting('--etcd-max-request <size>', "largest request to etcd's API")
-        .argParser(parseSize)
-        .default(ETCD_DEFAULTS.requestBytes, '1.5MiB'),
-    )
-    .addOption(
-      setting(
-        '--etcd-progress-interval <duration>',
-        "time between progress notifications to idle watches of etcd's API",
-      )
-        .argParser(parseDuration)
-        .default(ETCD_DEFAULTS.progressMs, '10m'),
-    )
-    .addOption(
-      setting(
-        '--etcd-json-calls <number>',
-        "calls of each user to etcd's JSON gateway that run at once, while more wait; 0: unlimited",
-      )
-        .argParser(wholeNumber(0, 1e9))
-        .default(ETCD_DEFAULTS.jsonCalls),
+    .setting(
+      '--etcd-json-calls <number>',
+      "calls of each user to etcd's JSON gateway that run at once, while more wait; 0: unlimited",
+      { parse: wholeNumber(0, 1e9), usual: ETCD_DEFAULTS.jsonCalls },
     )
     .addHelpText(
       'after',

@@ -27,7 +27,7 @@ import { etcdOptionsOf } from '../etcd/credentials.js';
 import { CommandError } from '../exit-code.js';
 import { groupHelp } from '../help-groups.js';
 import { addLocationOptions, locationOptions } from './location.js';
-import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from '../options.js';
+import { parseDuration, parseSize, parseSlowAfter, wholeNumber } from '../options.js';
 
 type Settings = Omit<ViewLeaderOptions, 'log'>;
 
@@ -53,170 +53,127 @@ const HELP_GROUPS = {
 export function main(argv: string[]): Promise<number> {
   const replicas = wholeNumber(1, LIMITS.replicas);
   const program = daemonProgram('kvs-viewleader', 'The view leader of a kvs cluster.')
-    .addOption(
-      setting(
-        '--listen <host[:port]>',
-        `address for servers and clients; default: as --advertise, or ${USUAL_LISTEN}`,
-      ),
+    .setting(
+      '--listen <host[:port]>',
+      `address for servers and clients; default: as --advertise, or ${USUAL_LISTEN}`,
     )
-    .addOption(
-      setting('--http <host[:port]>', 'address for the console, health checks and metrics').default(
-        `127.0.0.1:${LEADER_HTTP_PORT}`,
-      ),
+    .setting('--http <host[:port]>', 'address for the console, health checks and metrics', {
+      usual: `127.0.0.1:${LEADER_HTTP_PORT}`,
+    })
+    .setting(
+      '--advertise <host[:port]>',
+      'address under which other processes reach this view leader; default: as --listen',
     )
-    .addOption(
-      setting(
-        '--advertise <host[:port]>',
-        'address under which other processes reach this view leader; default: as --listen',
-      ),
+    .setting('--data-dir <directory>', 'directory for the view', { usual: './kvs-leader' })
+    .setting(
+      '--view-store <place>',
+      'where the view is kept: a directory, etcd://HOST:PORT,…/NAME or ' +
+        'kubernetes://NAMESPACE/NAME; several view leaders can share the last two; default: ' +
+        '--data-dir',
     )
-    .addOption(setting('--data-dir <directory>', 'directory for the view').default('./kvs-leader'))
-    .addOption(
-      setting(
-        '--view-store <place>',
-        'where the view is kept: a directory, etcd://HOST:PORT,…/NAME or ' +
-          'kubernetes://NAMESPACE/NAME; several view leaders can share the last two; default: ' +
-          '--data-dir',
-      ),
+    .setting(
+      '--insecure-view-store',
+      'with certificates, accept a view store that unauthenticated callers can write, which ' +
+        'lets them become root',
     )
-    .addOption(
-      setting(
-        '--insecure-view-store',
-        'with certificates, accept a view store that unauthenticated callers can write, which ' +
-          'lets them become root',
-      ),
+    .setting('--move-from <place>', 'first move the view from this store to --view-store')
+    .setting(
+      '--etcd-cacert <file>',
+      'CA of the etcd view store; default: etcd-ca.crt in --certs-dir, or ETCDCTL_CACERT',
     )
-    .addOption(
-      setting('--move-from <place>', 'first move the view from this store to --view-store'),
+    .setting(
+      '--etcd-cert <file>',
+      'client certificate for etcd; default: etcd-client.crt in --certs-dir, or ETCDCTL_CERT',
     )
-    .addOption(
-      setting(
-        '--etcd-cacert <file>',
-        'CA of the etcd view store; default: etcd-ca.crt in --certs-dir, or ETCDCTL_CACERT',
-      ),
+    .setting(
+      '--etcd-key <file>',
+      'key of that certificate; default: etcd-client.key in --certs-dir, or ETCDCTL_KEY',
     )
-    .addOption(
-      setting(
-        '--etcd-cert <file>',
-        'client certificate for etcd; default: etcd-client.crt in --certs-dir, or ETCDCTL_CERT',
-      ),
+    .setting('--etcd-user <name>', 'user in etcd; default: ETCDCTL_USER')
+    .setting(
+      '--etcd-password-file <file>',
+      'file with the password of that user; default: the password in ETCDCTL_PASSWORD',
     )
-    .addOption(
-      setting(
-        '--etcd-key <file>',
-        'key of that certificate; default: etcd-client.key in --certs-dir, or ETCDCTL_KEY',
-      ),
+    .setting(
+      '--kubeconfig <file>',
+      'credentials for the Kubernetes view store; default: as kubectl, or those of the pod',
     )
-    .addOption(setting('--etcd-user <name>', 'user in etcd; default: ETCDCTL_USER'))
-    .addOption(
-      setting(
-        '--etcd-password-file <file>',
-        'file with the password of that user; default: the password in ETCDCTL_PASSWORD',
-      ),
+    .setting('--kube-context <name>', 'context in the kubeconfig; default: the current one')
+    .setting(
+      '--buckets <number>',
+      `number of buckets, which cannot be changed later; default: ${DEFAULT_BUCKETS}, which ` +
+        'is enough for 1,000 servers, or 5040 with --policy modulo',
+      { parse: wholeNumber(1, MOST_BUCKETS) },
     )
-    .addOption(
-      setting(
-        '--kubeconfig <file>',
-        'credentials for the Kubernetes view store; default: as kubectl, or those of the pod',
-      ),
+    .setting('--replicas <number>', 'number of copies of each record', {
+      parse: replicas,
+      usual: 3,
+    })
+    .setting('--policy <name>', 'placement policy; cannot be changed later', {
+      choices: POLICIES,
+      usual: 'ring',
+    })
+    .setting(
+      '--shards <number>',
+      'number of shards, with --policy shards; each needs a server, better two',
+      { parse: wholeNumber(1, MOST_SHARDS) },
     )
-    .addOption(
-      setting('--kube-context <name>', 'context in the kubeconfig; default: the current one'),
+    .setting(
+      '--shard-spread <how>',
+      'how servers are assigned to shards: in order, or by a seeded hash',
+      { choices: SPREADS, usual: 'even' },
     )
-    .addOption(
-      setting(
-        '--buckets <number>',
-        `number of buckets, which cannot be changed later; default: ${DEFAULT_BUCKETS}, which ` +
-          'is enough for 1,000 servers, or 5040 with --policy modulo',
-      ).argParser(wholeNumber(1, MOST_BUCKETS)),
+    .setting(
+      '--min-in-sync <number>',
+      'copies that must have a write on disk; default: 2, or --replicas if less',
+      { parse: replicas },
     )
-    .addOption(
-      setting('--replicas <number>', 'number of copies of each record')
-        .argParser(replicas)
-        .default(3),
+    .setting('--heartbeat-interval <duration>', 'time between two heartbeats of a server', {
+      parse: parseDuration,
+      usualText: '250ms',
+    })
+    .setting(
+      '--down-after <duration>',
+      'time without heartbeats after which a server counts as down',
+      { parse: parseDuration, usualText: '1s' },
     )
-    .addOption(
-      setting('--policy <name>', 'placement policy; cannot be changed later')
-        .choices(POLICIES)
-        .default('ring'),
+    .setting(
+      '--slow-after <duration>',
+      'delay from which a replica that is much slower than the others leaves the write ' +
+        'path; or off',
+      { parse: parseSlowAfter, usualText: '100ms' },
     )
-    .addOption(
-      setting(
-        '--shards <number>',
-        'number of shards, with --policy shards; each needs a server, better two',
-      ).argParser(wholeNumber(1, MOST_SHARDS)),
+    .setting(
+      '--replace-after <duration>',
+      'time after which the copies of a server that is down are rebuilt elsewhere; at most ' +
+        '30s if writes wait for them',
+      { parse: parseDuration, usualText: '5m' },
     )
-    .addOption(
-      setting(
-        '--shard-spread <how>',
-        'how servers are assigned to shards: in order, or by a seeded hash',
-      )
-        .choices(SPREADS)
-        .default('even'),
+    .setting(
+      '--degrade-after <duration>',
+      'time after which writes continue with fewer copies than --min-in-sync, if no server can ' +
+        'make another; by default never, but a set of two copies continues after 30s',
+      { parse: parseDuration },
     )
-    .addOption(
-      setting(
-        '--min-in-sync <number>',
-        'copies that must have a write on disk; default: 2, or --replicas if less',
-      ).argParser(replicas),
+    .setting(
+      '--lease <duration>',
+      'time for which a primary may answer reads alone; cannot be changed later',
+      { parse: parseDuration, usualText: '700ms' },
     )
-    .addOption(duration('--heartbeat-interval', 'time between two heartbeats of a server', '250ms'))
-    .addOption(
-      duration('--down-after', 'time without heartbeats after which a server counts as down', '1s'),
+    .setting(
+      '--max-drift <percent>',
+      'largest difference in speed between two clocks; cannot be changed later',
+      { parse: wholeNumber(1, 100), usual: 15 },
     )
-    .addOption(
-      setting(
-        '--slow-after <duration>',
-        'delay from which a replica that is much slower than the others leaves the write ' +
-          'path; or off',
-      )
-        .argParser(parseSlowAfter)
-        .default(100, '100ms'),
+    .setting(
+      '--rebalance-rate <size>',
+      'limit for moved data that a server fetches per second; 0: as fast as the load allows',
+      { parse: parseSize, usual: 0 },
     )
-    .addOption(
-      duration(
-        '--replace-after',
-        'time after which the copies of a server that is down are rebuilt elsewhere; at most ' +
-          '30s if writes wait for them',
-        '5m',
-      ),
-    )
-    .addOption(
-      setting(
-        '--degrade-after <duration>',
-        'time after which writes continue with fewer copies than --min-in-sync, if no server can ' +
-          'make another; by default never, but a set of two copies continues after 30s',
-      ).argParser(parseDuration),
-    )
-    .addOption(
-      duration(
-        '--lease',
-        'time for which a primary may answer reads alone; cannot be changed later',
-        '700ms',
-      ),
-    )
-    .addOption(
-      setting(
-        '--max-drift <percent>',
-        'largest difference in speed between two clocks; cannot be changed later',
-      )
-        .argParser(wholeNumber(1, 100))
-        .default(15),
-    )
-    .addOption(
-      setting(
-        '--rebalance-rate <size>',
-        'limit for moved data that a server fetches per second; 0: as fast as the load allows',
-      )
-        .argParser(parseSize)
-        .default(0),
-    )
-    .addOption(setting('--recover', 'rebuild a lost view from what the servers know'))
-    .addOption(
-      setting(
-        '--recover-without <id,…>',
-        'ids of servers that are gone for good, for which --recover does not wait',
-      ),
+    .setting('--recover', 'rebuild a lost view from what the servers know')
+    .setting(
+      '--recover-without <id,…>',
+      'ids of servers that are gone for good, for which --recover does not wait',
     )
     .addHelpText('after', '\nExample:\n  $ kvs-viewleader --data-dir /var/lib/kvs-leader');
   addLocationOptions(program);
@@ -249,11 +206,6 @@ export function main(argv: string[]): Promise<number> {
       return leader;
     },
   });
-}
-
-function duration(flag: string, description: string, value: string): ReturnType<typeof setting> {
-  const option = setting(`${flag} <duration>`, description);
-  return option.argParser(parseDuration).default(parseDuration(value), value);
 }
 
 function withPort(address: string, defaultPort: number): string {
