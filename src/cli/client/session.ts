@@ -95,6 +95,7 @@ export class Session {
   private stdinTaken = false;
   /** The embedded store of `--data-dir`. */
   private store: Attachment | null = null;
+  private readonly clients: KvsClient[] = [];
 
   constructor(
     private readonly program: Command,
@@ -160,8 +161,10 @@ export class Session {
     await this.store.attach(STORE_START_MS);
   }
 
-  /** Releases the store of `--data-dir`. */
+  /** Closes the clients, and releases the store of `--data-dir`. */
   async release(): Promise<void> {
+    // A command has awaited what it needs, or was interrupted.
+    for (const client of this.clients.splice(0)) await client.close({ timeoutMs: 0 });
     await this.store?.release();
   }
 
@@ -239,35 +242,39 @@ export class Session {
     return untilAfterAbort(work, this.surroundings.interrupted, () => this.shutdownMs / 2);
   }
 
-  async withClient<T>(use: (client: KvsClient) => Promise<T>): Promise<T> {
+  /** Returns a new client, which stays open until `release`. */
+  async connect(): Promise<KvsClient> {
     const { target } = this;
     const hasDeadline = !this.hasBacklog || this.rankOf('timeout') >= 0;
     const client = await this.surroundings.connect(
       hasDeadline ? target : { ...target, timeoutMs: undefined },
     );
-    try {
-      return await use(client);
-    } finally {
-      // A command has awaited what it needs, or was interrupted.
-      await client.close({ timeoutMs: 0 });
-    }
+    this.clients.push(client);
+    return client;
   }
 
-  /** Runs a command on keys, in `--namespace` if that is given. */
+  async withClient<T>(use: (client: KvsClient) => Promise<T>): Promise<T> {
+    return use(await this.connect());
+  }
+
+  /** Opens the keys of a command, in `--namespace` if that is given. */
+  async keys(): Promise<Keys> {
+    return keysIn(await this.connect(), this.namespace);
+  }
+
   async withKeys(use: (keys: Keys) => Promise<void>): Promise<void> {
-    await this.withClient(async (client) => use(await keysIn(client, this.namespace)));
+    await use(await this.keys());
   }
 
-  /** Passes on the ordered namespace of `--namespace`. */
-  async withOrdered(use: (space: DetailedNamespace) => Promise<void>): Promise<void> {
+  /** Opens the ordered namespace of `--namespace`. */
+  async ordered(): Promise<DetailedNamespace> {
     const { namespace } = this;
     if (namespace === undefined) {
       const hint = 'name it with --namespace or KVS_NAMESPACE';
       throw CommandError.usage('this command needs an ordered namespace, but none was named', hint);
     }
-    await this.withClient((client) => {
-      return use(internals(client.namespace(namespace, { kind: 'ordered' })).detailed);
-    });
+    const client = await this.connect();
+    return internals(client.namespace(namespace, { kind: 'ordered' })).detailed;
   }
 
   /** Returns a value argument, or all of standard input for `-`. */

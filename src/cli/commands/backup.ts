@@ -155,35 +155,34 @@ async function backUp(session: Session, target: string, keep?: number): Promise<
   if (folder === null && keep !== undefined) {
     throw CommandError.usage('--keep needs a folder', 'name a directory, or s3://BUCKET/PREFIX/');
   }
-  await session.withClient(async (client) => {
-    const file = fileOf((await internals(client).view()).clusterId, Date.now());
-    const stored = await sinkAt(folder === null ? target : folder.name + file, context);
-    const sink = key?.encrypting(stored) ?? stored;
-    const startMs = performance.now();
-    const mark = folder === null ? undefined : () => markIncomplete(folder.name + file, context);
-    const backup = await save(session, client, sink, mark);
-    const { records, bytes, damaged, omitted, takenMs } = backup;
-    const seconds = secondsSince(startMs);
-    noteDamage(session, damaged);
-    const output = target === '-' ? session.output.toStderr() : session.output;
-    await output.result(
-      { file: sink.name, records, bytes, seconds, damaged, omitted: omitted.length },
-      `wrote ${amountOf({ records, bytes })} into ${sink.name} in ${seconds.toFixed(1)} s`,
-    );
-    if (!backup.isComplete) {
-      session.exitCode = Exit.Refused;
-      return;
-    }
-    await internals(client)
-      .recordBackup(Math.max(0, Date.now() - takenMs))
-      .catch((error: unknown) => {
-        output.note(
-          'the backup is complete, but `kvs-client status` may not show it: ' +
-            failureOf(error).message,
-        );
-      });
-    if (folder !== null && keep !== undefined) await removeOlder(folder, file, keep, context.note);
-  });
+  const client = await session.connect();
+  const file = fileOf((await internals(client).view()).clusterId, Date.now());
+  const stored = await sinkAt(folder === null ? target : folder.name + file, context);
+  const sink = key?.encrypting(stored) ?? stored;
+  const startMs = performance.now();
+  const mark = folder === null ? undefined : () => markIncomplete(folder.name + file, context);
+  const backup = await save(session, client, sink, mark);
+  const { records, bytes, damaged, omitted, takenMs } = backup;
+  const seconds = secondsSince(startMs);
+  noteDamage(session, damaged);
+  const output = target === '-' ? session.output.toStderr() : session.output;
+  await output.result(
+    { file: sink.name, records, bytes, seconds, damaged, omitted: omitted.length },
+    `wrote ${amountOf({ records, bytes })} into ${sink.name} in ${seconds.toFixed(1)} s`,
+  );
+  if (!backup.isComplete) {
+    session.exitCode = Exit.Refused;
+    return;
+  }
+  await internals(client)
+    .recordBackup(Math.max(0, Date.now() - takenMs))
+    .catch((error: unknown) => {
+      output.note(
+        'the backup is complete, but `kvs-client status` may not show it: ' +
+          failureOf(error).message,
+      );
+    });
+  if (folder !== null && keep !== undefined) await removeOlder(folder, file, keep, context.note);
 }
 
 async function markIncomplete(target: string, context: TargetContext): Promise<void> {
@@ -301,51 +300,50 @@ async function restore(
   noteGaps(session, contents);
   await session.attach(() => restoring.checkForNewStore(contents, options, source));
   session.hasBacklog = true;
-  await session.withClient(async (client) => {
-    const startMs = performance.now();
-    const progress = new Progress(session.surroundings.stderr, 'restore:');
-    const text = (): string => {
-      const total = run.targets.reduce((sum, { saved }) => sum + saved.records, 0);
-      return `${count(run.records + run.kept)} of ${count(total)} records${historyText(run)}`;
-    };
-    const run: Restore = new restoring.Restore(
-      client,
-      contents,
-      options,
-      callbacksOf(session, progress, text),
-    );
-    const { interrupted } = session.surroundings;
-    const again = (): string => `run it again with ${run.resumeWith.join(' ')} to resume`;
-    try {
-      await session.untilInterrupted(run.run(source)).finally(() => progress.end());
-    } catch (error) {
-      if (!run.hasBegun) throw error;
-      const { code, message, hint } = failureOf(error);
-      const first = ['QUOTA_EXCEEDED', 'DISK_FULL', 'NAMESPACE'].includes(code) ? `${hint}; ` : '';
-      const next = `what was restored until then stays; ${first}${again()}`;
-      if (!interrupted.aborted) throw new CommandError(code, message, next, Exit.Unknown);
-    }
-    if (interrupted.aborted) {
-      session.output.note(`the restore was interrupted, and may have written more; ${again()}`);
-    }
-    const { records, bytes, kept, expired, transactions, users } = run;
-    const seconds = secondsSince(startMs);
-    await session.output.result(
-      {
-        records,
-        bytes,
-        seconds,
-        kept,
-        expired,
-        transactions,
-        users,
-        users_left_out: run.usersLeftOut,
-      },
-      `wrote ${plural(records, 'record')}, ${size(bytes)}${historyText(run)} and ` +
-        `${plural(users, 'user')} in ${seconds.toFixed(1)} s; ` +
-        `${count(kept)} were there already, ${count(expired)} had expired`,
-    );
-  });
+  const client = await session.connect();
+  const startMs = performance.now();
+  const progress = new Progress(session.surroundings.stderr, 'restore:');
+  const text = (): string => {
+    const total = run.targets.reduce((sum, { saved }) => sum + saved.records, 0);
+    return `${count(run.records + run.kept)} of ${count(total)} records${historyText(run)}`;
+  };
+  const run: Restore = new restoring.Restore(
+    client,
+    contents,
+    options,
+    callbacksOf(session, progress, text),
+  );
+  const { interrupted } = session.surroundings;
+  const again = (): string => `run it again with ${run.resumeWith.join(' ')} to resume`;
+  try {
+    await session.untilInterrupted(run.run(source)).finally(() => progress.end());
+  } catch (error) {
+    if (!run.hasBegun) throw error;
+    const { code, message, hint } = failureOf(error);
+    const first = ['QUOTA_EXCEEDED', 'DISK_FULL', 'NAMESPACE'].includes(code) ? `${hint}; ` : '';
+    const next = `what was restored until then stays; ${first}${again()}`;
+    if (!interrupted.aborted) throw new CommandError(code, message, next, Exit.Unknown);
+  }
+  if (interrupted.aborted) {
+    session.output.note(`the restore was interrupted, and may have written more; ${again()}`);
+  }
+  const { records, bytes, kept, expired, transactions, users } = run;
+  const seconds = secondsSince(startMs);
+  await session.output.result(
+    {
+      records,
+      bytes,
+      seconds,
+      kept,
+      expired,
+      transactions,
+      users,
+      users_left_out: run.usersLeftOut,
+    },
+    `wrote ${plural(records, 'record')}, ${size(bytes)}${historyText(run)} and ` +
+      `${plural(users, 'user')} in ${seconds.toFixed(1)} s; ` +
+      `${count(kept)} were there already, ${count(expired)} had expired`,
+  );
 }
 
 function historyText({ transactions }: Restore): string {

@@ -115,30 +115,29 @@ async function bench(session: Session, options: BenchOptions): Promise<void> {
   const workload = new Workload({ mix, records: options.records, prefix });
   const progress = stderr.isTTY === true ? new Progress(stderr, 'bench:') : null;
   session.hasBacklog = true;
-  await session.withKeys(async ({ client: kvs, space }) => {
-    const client = session.namespace === undefined ? kvs : kvs.namespace(space.name);
-    const measure = async (): Promise<void> => {
-      if (options.load) await load(session, workload, client, progress);
-      if (interrupted.aborted) return;
-      const { concurrency, rate } = options;
-      const outcome = await run([client], workload, {
-        concurrency,
-        forMs: options.duration,
-        warmMs: WARM_MS,
-        ...(rate !== undefined && { rate }),
-        interrupted,
-        onProgress: (done) => progress?.update(() => plural(done, 'operation')),
-      });
-      progress?.end();
-      await tell(session, options, workload, outcome);
-    };
-    session.shutdownMs = CLEAN_UP_MS;
-    await measure().finally(async () => {
-      progress?.end();
-      if (options.keep !== true) return cleanUp(session, client, prefix);
-      const again = shellLine(['--no-load', `--prefix=${prefix}`]);
-      return session.output.note(`bench: the keys stay; to use them again, add ${again}`);
+  const { client: kvs, space } = await session.keys();
+  const client = session.namespace === undefined ? kvs : kvs.namespace(space.name);
+  const measure = async (): Promise<void> => {
+    if (options.load) await load(session, workload, client, progress);
+    if (interrupted.aborted) return;
+    const { concurrency, rate } = options;
+    const outcome = await run([client], workload, {
+      concurrency,
+      forMs: options.duration,
+      warmMs: WARM_MS,
+      ...(rate !== undefined && { rate }),
+      interrupted,
+      onProgress: (done) => progress?.update(() => plural(done, 'operation')),
     });
+    progress?.end();
+    await tell(session, options, workload, outcome);
+  };
+  session.shutdownMs = CLEAN_UP_MS;
+  await measure().finally(async () => {
+    progress?.end();
+    if (options.keep !== true) return cleanUp(session, client, prefix);
+    const again = shellLine(['--no-load', `--prefix=${prefix}`]);
+    return session.output.note(`bench: the keys stay; to use them again, add ${again}`);
   });
 }
 

@@ -101,12 +101,11 @@ async function showMembers(session: Session): Promise<void> {
   } catch (error) {
     const problem = leaderProblemIn(error);
     isLastKnown = true;
-    await session.withClient(async (client) => {
-      const view = await internals(client).view();
-      const silent = await lastKnown(session, view, problem);
-      rows = membersOfView(view, silent).map((row) => {
-        return [row, heldBy(), view.members.get(row.server)?.build?.name ?? null];
-      });
+    const client = await session.connect();
+    const view = await internals(client).view();
+    const silent = await lastKnown(session, view, problem);
+    rows = membersOfView(view, silent).map((row) => {
+      return [row, heldBy(), view.members.get(row.server)?.build?.name ?? null];
     });
   }
   if (output.json) {
@@ -168,25 +167,22 @@ function membersOfView(view: View, silent: ReadonlySet<Ordinal> | null = new Set
 
 async function showView(session: Session, watch: boolean): Promise<void> {
   const { output, surroundings } = session;
-  await session.withClient(async (client) => {
-    if (watch) {
-      internals(client).watchView(
-        (newer) => void output.result(viewFields(newer), viewLine(newer)),
-      );
-      if (!surroundings.interrupted.aborted) await once(surroundings.interrupted, 'abort');
-      return;
-    }
-    const now = await internals(client).view();
-    const problem = await surroundings.status(session.target).then(() => '', leaderProblemIn);
-    const rows = membersOfView(
-      now,
-      problem === '' ? new Set() : await lastKnown(session, now, problem),
-    );
-    await output.result(
-      { ...viewFields(now, rows), ...markOf(problem !== '') },
-      viewScreen(output, now, rows),
-    );
-  });
+  const client = await session.connect();
+  if (watch) {
+    internals(client).watchView((newer) => void output.result(viewFields(newer), viewLine(newer)));
+    if (!surroundings.interrupted.aborted) await once(surroundings.interrupted, 'abort');
+    return;
+  }
+  const now = await internals(client).view();
+  const problem = await surroundings.status(session.target).then(() => '', leaderProblemIn);
+  const rows = membersOfView(
+    now,
+    problem === '' ? new Set() : await lastKnown(session, now, problem),
+  );
+  await output.result(
+    { ...viewFields(now, rows), ...markOf(problem !== '') },
+    viewScreen(output, now, rows),
+  );
 }
 
 function viewFields(view: View, rows = membersOfView(view)): Record<string, unknown> {
@@ -233,41 +229,38 @@ function viewScreen(output: Output, view: View, rows: readonly MemberRow[]): str
 }
 
 async function showLocation(session: Session, key: Bytes): Promise<void> {
-  await session.withKeys(async ({ client, space }) => {
-    const located = await client.admin.locate(key, { namespace: space.name });
-    const { bucket, shard, epoch } = located;
-    const stored = keyIn(space.number, Buffer.from(key).toString('latin1'));
-    const hashed = hashedPart(stored);
-    const { parameters, members } = await internals(client).view();
-    const { bucketCount, policy } = parameters;
-    const hash = policy === 'modulo' ? hexadecimal(sha1(hashed)) : murmur3(hashed);
-    const first = bucket - (bucket % bucketCount);
-    const pool = first > 0 ? `${first} + ` : '';
-    const hashName = policy === 'modulo' ? 'SHA-1' : 'murmur3';
-    const servers = located.replicas.map((address) => {
-      return (
-        Array.from(members.values()).findLast((one) => one.address === address)?.ordinal ?? null
-      );
-    });
-    const [primary = '?', ...others] = located.replicas.map((address, at) => {
-      return servers[at] === null ? address : `server ${servers[at]} (${address})`;
-    });
-    const isHashed = !isOrdered(stored);
-    const tag = Buffer.from(isHashed ? tagOf(stored) : '', 'latin1');
-    const rule = isHashed ? `${pool}hash mod ${bucketCount}` : 'that of its namespace';
-    await session.output.result(
-      { ...bytesField('key', key), ...(isHashed && { hash }), ...located, servers },
-      [
-        `key      ${session.keyText(key)}`,
-        ...(tag.length > 0 ? [`tag      ${session.keyText(tag)}`] : []),
-        ...(isHashed ? [`hash     ${hash} (${hashName})`] : []),
-        `bucket   ${bucket} (${rule}), unchanged since epoch ${epoch}`,
-        ...(shard === undefined ? [] : [`shard    ${shard}`]),
-        `primary  ${primary}`,
-        `others   ${others.length === 0 ? 'none' : others.join(', ')}`,
-      ].join('\n'),
-    );
+  const { client, space } = await session.keys();
+  const located = await client.admin.locate(key, { namespace: space.name });
+  const { bucket, shard, epoch } = located;
+  const stored = keyIn(space.number, Buffer.from(key).toString('latin1'));
+  const hashed = hashedPart(stored);
+  const { parameters, members } = await internals(client).view();
+  const { bucketCount, policy } = parameters;
+  const hash = policy === 'modulo' ? hexadecimal(sha1(hashed)) : murmur3(hashed);
+  const first = bucket - (bucket % bucketCount);
+  const pool = first > 0 ? `${first} + ` : '';
+  const hashName = policy === 'modulo' ? 'SHA-1' : 'murmur3';
+  const servers = located.replicas.map((address) => {
+    return Array.from(members.values()).findLast((one) => one.address === address)?.ordinal ?? null;
   });
+  const [primary = '?', ...others] = located.replicas.map((address, at) => {
+    return servers[at] === null ? address : `server ${servers[at]} (${address})`;
+  });
+  const isHashed = !isOrdered(stored);
+  const tag = Buffer.from(isHashed ? tagOf(stored) : '', 'latin1');
+  const rule = isHashed ? `${pool}hash mod ${bucketCount}` : 'that of its namespace';
+  await session.output.result(
+    { ...bytesField('key', key), ...(isHashed && { hash }), ...located, servers },
+    [
+      `key      ${session.keyText(key)}`,
+      ...(tag.length > 0 ? [`tag      ${session.keyText(tag)}`] : []),
+      ...(isHashed ? [`hash     ${hash} (${hashName})`] : []),
+      `bucket   ${bucket} (${rule}), unchanged since epoch ${epoch}`,
+      ...(shard === undefined ? [] : [`shard    ${shard}`]),
+      `primary  ${primary}`,
+      `others   ${others.length === 0 ? 'none' : others.join(', ')}`,
+    ].join('\n'),
+  );
 }
 
 function hexadecimal(words: readonly number[]): string {

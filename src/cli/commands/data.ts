@@ -277,16 +277,15 @@ async function addNumber(
   amount: number,
   { ttlIfNew, ifNotNegative }: AddCommandOptions,
 ): Promise<void> {
-  await session.withKeys(async ({ keys: client }) => {
-    const options = { ttlIfNewMs: ttlIfNew, ifNotNegative };
-    const { value, version, ttlMs } = await client.add(key, amount, options);
-    const { output } = session;
-    await output.result(
-      { ...bytesField('key', key), value: String(value), version: String(version), ttl_ms: ttlMs },
-      String(value),
-    );
-    if (ttlMs > 0 && !output.json) output.note(`the key expires in ${secondsText(ttlMs)}`);
-  });
+  const { keys: client } = await session.keys();
+  const options = { ttlIfNewMs: ttlIfNew, ifNotNegative };
+  const { value, version, ttlMs } = await client.add(key, amount, options);
+  const { output } = session;
+  await output.result(
+    { ...bytesField('key', key), value: String(value), version: String(version), ttl_ms: ttlMs },
+    String(value),
+  );
+  if (ttlMs > 0 && !output.json) output.note(`the key expires in ${secondsText(ttlMs)}`);
 }
 
 async function setr(
@@ -303,19 +302,18 @@ async function setr(
     const bytes = value === undefined ? {} : { value: await session.value(value) };
     filled.push({ ...write, key, ...bytes } as Write);
   }
-  await session.withKeys(async ({ keys: client, inside, space }) => {
-    const { txid, version, participants, epoch } = await client.setr(filled);
-    const view = await inside.view();
-    const primaries = filled.flatMap(({ key }) => {
-      const stored = keyIn(space.number, Buffer.from(key).toString('latin1'));
-      return view.rows[bucketOf(stored, view)]?.replicas[0] ?? [];
-    });
-    const servers = [...new Set(primaries)];
-    await session.output.result(
-      { committed: true, txid, version: String(version), participants, servers, epoch },
-      `committed version ${version} ${commitText(participants, servers)}`,
-    );
+  const { keys: client, inside, space } = await session.keys();
+  const { txid, version, participants, epoch } = await client.setr(filled);
+  const view = await inside.view();
+  const primaries = filled.flatMap(({ key }) => {
+    const stored = keyIn(space.number, Buffer.from(key).toString('latin1'));
+    return view.rows[bucketOf(stored, view)]?.replicas[0] ?? [];
   });
+  const servers = [...new Set(primaries)];
+  await session.output.result(
+    { committed: true, txid, version: String(version), participants, servers, epoch },
+    `committed version ${version} ${commitText(participants, servers)}`,
+  );
 }
 
 /** `servers`: the primaries of the keys. That of the first key is the coordinator. */
@@ -328,27 +326,26 @@ function commitText(logs: number, servers: readonly Ordinal[]): string {
 }
 
 async function getr(session: Session, keys: readonly Bytes[]): Promise<void> {
-  await session.withKeys(async ({ keys: client }) => {
-    const { output } = session;
-    const records = await client.getr(keys);
-    const lines = records.map((record, index) => {
-      const key = keys[index] ?? '';
-      const json = { ...bytesField('key', key), found: record !== null };
-      if (record === null) return { json, cells: [session.keyText(key), '(not found)'] };
-      const version = String(record.version);
-      return {
-        json: { ...json, ...bytesField('value', record.value), version },
-        cells: [session.keyText(key), printable(record.value), version],
-      };
-    });
-    if (session.surroundings.stdout.isTTY === true && !output.json) {
-      const rows = lines.map(({ cells }) => cells);
-      await output.result({}, output.wholeTable(['KEY', 'VALUE', 'VERSION'], rows));
-    } else
-      for (const { json, cells } of lines)
-        await output.result(json, recordLine(cells[0]!, ...cells.slice(1)));
-    if (records.includes(null)) session.exitCode = Exit.NotFound;
+  const { keys: client } = await session.keys();
+  const { output } = session;
+  const records = await client.getr(keys);
+  const lines = records.map((record, index) => {
+    const key = keys[index] ?? '';
+    const json = { ...bytesField('key', key), found: record !== null };
+    if (record === null) return { json, cells: [session.keyText(key), '(not found)'] };
+    const version = String(record.version);
+    return {
+      json: { ...json, ...bytesField('value', record.value), version },
+      cells: [session.keyText(key), printable(record.value), version],
+    };
   });
+  if (session.surroundings.stdout.isTTY === true && !output.json) {
+    const rows = lines.map(({ cells }) => cells);
+    await output.result({}, output.wholeTable(['KEY', 'VALUE', 'VERSION'], rows));
+  } else
+    for (const { json, cells } of lines)
+      await output.result(json, recordLine(cells[0]!, ...cells.slice(1)));
+  if (records.includes(null)) session.exitCode = Exit.NotFound;
 }
 
 type TextWrite = Conditions & { key: string; value?: string; delete?: boolean };

@@ -50,11 +50,10 @@ async function importEtcd(session: Session, endpoints: string, given: OptionValu
   const { EtcdImport } = await import('../etcd/import.js');
   const source = await EtcdSource.open(addresses, options, session.target.timeoutMs!);
   try {
-    await session.withClient(async (client) => {
-      const run = new EtcdImport(source, client, session.namespace ?? 'etcd');
-      await run.begin((text) => session.output.note(text));
-      await copy(session, run);
-    });
+    const client = await session.connect();
+    const run = new EtcdImport(source, client, session.namespace ?? 'etcd');
+    await run.begin((text) => session.output.note(text));
+    await copy(session, run);
   } finally {
     source.close();
   }

@@ -104,40 +104,39 @@ export async function scan(
     throw CommandError.usage('the cursor is not one that `scan` printed', 'copy the whole cursor');
   }
   const range = rangeOf(session, prefix, options);
-  await session.withKeys(async ({ keys, isOrdered }) => {
-    refuseUnlessOrdered(isOrdered, '--at', at);
-    const found = keys.scan(range, {
-      cursor,
-      keysOnly,
-      reverse,
-      ...(at !== undefined && { at }),
-      // One more than requested, to find out whether there are more.
-      ...(limit !== undefined && { limit: limit + 1 }),
-    });
-    const lineOf = ({ key, value, version, ttlMs }: DetailedEntry): string => {
-      if (!output.json) {
-        const name = session.keyText(key);
-        return keysOnly ? name : recordLine(name, printable(value), version);
-      }
-      return JSON.stringify({
-        ...bytesField('key', key),
-        ...(!keysOnly && bytesField('value', value)),
-        version: String(version),
-        ...(ttlMs > 0 && { ttl_ms: ttlMs }),
-      });
-    };
-    let [next, records] = ['', 0];
-    await output.inChunks(async (add) => {
-      for await (const entry of found) {
-        if (surroundings.interrupted.aborted) break;
-        records += 1;
-        if (records > (limit ?? Infinity)) break;
-        if (records === limit) next = found.cursor ?? '';
-        await add(`${lineOf(entry)}\n`);
-      }
-    });
-    if (records > (limit ?? Infinity)) await printCursor(session, next);
+  const { keys, isOrdered } = await session.keys();
+  refuseUnlessOrdered(isOrdered, '--at', at);
+  const found = keys.scan(range, {
+    cursor,
+    keysOnly,
+    reverse,
+    ...(at !== undefined && { at }),
+    // One more than requested, to find out whether there are more.
+    ...(limit !== undefined && { limit: limit + 1 }),
   });
+  const lineOf = ({ key, value, version, ttlMs }: DetailedEntry): string => {
+    if (!output.json) {
+      const name = session.keyText(key);
+      return keysOnly ? name : recordLine(name, printable(value), version);
+    }
+    return JSON.stringify({
+      ...bytesField('key', key),
+      ...(!keysOnly && bytesField('value', value)),
+      version: String(version),
+      ...(ttlMs > 0 && { ttl_ms: ttlMs }),
+    });
+  };
+  let [next, records] = ['', 0];
+  await output.inChunks(async (add) => {
+    for await (const entry of found) {
+      if (surroundings.interrupted.aborted) break;
+      records += 1;
+      if (records > (limit ?? Infinity)) break;
+      if (records === limit) next = found.cursor ?? '';
+      await add(`${lineOf(entry)}\n`);
+    }
+  });
+  if (records > (limit ?? Infinity)) await printCursor(session, next);
 }
 
 async function printCursor({ output }: Session, cursor: string): Promise<void> {
@@ -148,11 +147,10 @@ async function printCursor({ output }: Session, cursor: string): Promise<void> {
 async function count(session: Session, prefix: string, options: ScanCommandOptions): Promise<void> {
   const { at } = options;
   const range = rangeOf(session, prefix, options);
-  await session.withKeys(async ({ keys, isOrdered }) => {
-    refuseUnlessOrdered(isOrdered, '--at', at);
-    const number = await keys.count(range, at === undefined ? {} : { at });
-    await session.output.result({ count: number }, String(number));
-  });
+  const { keys, isOrdered } = await session.keys();
+  refuseUnlessOrdered(isOrdered, '--at', at);
+  const number = await keys.count(range, at === undefined ? {} : { at });
+  await session.output.result({ count: number }, String(number));
 }
 
 export async function clear(
@@ -173,19 +171,18 @@ export async function clear(
       'leave one of them out',
     );
   }
-  await session.withKeys(async ({ keys }) => {
-    const { deleted } = await keys.clear(all ? { all } : range).catch((error: KvsError) => {
-      if (error.outcome !== 'unknown') throw error;
-      // The exit code of the cause would say that nothing changed.
-      throw new CommandError(
-        error.code,
-        error.message,
-        'run the command again to delete the remaining keys',
-        Exit.Unknown,
-      );
-    });
-    await session.output.result({ deleted }, `${plural(deleted, 'key')} deleted`);
+  const { keys } = await session.keys();
+  const { deleted } = await keys.clear(all ? { all } : range).catch((error: KvsError) => {
+    if (error.outcome !== 'unknown') throw error;
+    // The exit code of the cause would say that nothing changed.
+    throw new CommandError(
+      error.code,
+      error.message,
+      'run the command again to delete the remaining keys',
+      Exit.Unknown,
+    );
   });
+  await session.output.result({ deleted }, `${plural(deleted, 'key')} deleted`);
 }
 
 function notFound(): CommandError {
@@ -193,19 +190,17 @@ function notFound(): CommandError {
 }
 
 async function ttl(session: Session, key: Bytes): Promise<void> {
-  await session.withKeys(async ({ keys: client }) => {
-    const ttlMs = await client.ttl(key);
-    if (ttlMs === null) throw notFound();
-    const text = ttlMs === 0 ? 'the value does not expire' : secondsText(ttlMs);
-    await session.output.result({ ...bytesField('key', key), ttl_ms: ttlMs }, text);
-  });
+  const { keys: client } = await session.keys();
+  const ttlMs = await client.ttl(key);
+  if (ttlMs === null) throw notFound();
+  const text = ttlMs === 0 ? 'the value does not expire' : secondsText(ttlMs);
+  await session.output.result({ ...bytesField('key', key), ttl_ms: ttlMs }, text);
 }
 
 /** `ttlMs`: 0 removes the time to live. */
 async function expire(session: Session, key: Bytes, ttlMs: number): Promise<void> {
-  await session.withKeys(async ({ keys }) => {
-    if (!(await keys.expire(key, ttlMs || null))) throw notFound();
-    const text = ttlMs === 0 ? 'OK, does not expire' : `OK, expires in ${durationText(ttlMs)}`;
-    await session.output.result({ ...bytesField('key', key), ttl_ms: ttlMs }, text);
-  });
+  const { keys } = await session.keys();
+  if (!(await keys.expire(key, ttlMs || null))) throw notFound();
+  const text = ttlMs === 0 ? 'OK, does not expire' : `OK, expires in ${durationText(ttlMs)}`;
+  await session.output.result({ ...bytesField('key', key), ttl_ms: ttlMs }, text);
 }

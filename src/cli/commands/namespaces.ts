@@ -108,38 +108,37 @@ async function create(session: Session, name: string, options: CreateOptions): P
       'add --kind ordered',
     );
   }
-  await session.withClient(async (client) => {
-    const { ttl: ttlMs = 0, replicas = 0, previous, maxSize: maxBytes = 0 } = options;
-    const logged = previous && { previous };
-    const { epoch } = await client.admin.namespaces.create(name, {
-      kind,
-      ttlMs,
-      replicas,
-      maxBytes,
-      ...logged,
-      ...(ordered && { history: { ms, bytes } }),
-    });
-    const lives = ttlMs > 0 ? `, values live for ${durationText(ttlMs)}` : '';
-    const copies = replicas > 0 ? `, ${plural(replicas, 'replica')}` : '';
-    const kept = ordered ? `, history of ${durationText(ms)} or ${size(bytes)}` : '';
-    const fields = ordered && { history_ms: ms, history_bytes: bytes };
-    const quota = maxBytes > 0 && { max_bytes: maxBytes };
-    const told = {
-      name,
-      kind,
-      ...ttlFields(ttlMs),
-      replicas,
-      ...fields,
-      ...logged,
-      ...quota,
-      epoch,
-    };
-    const more = `${kept}${previous ? ', with previous values' : ''}${copies}${lives}`;
-    await session.output.result(
-      told,
-      `${name}: ${kind}${more}${quota ? `, ${quotaText(maxBytes)}` : ''}`,
-    );
+  const client = await session.connect();
+  const { ttl: ttlMs = 0, replicas = 0, previous, maxSize: maxBytes = 0 } = options;
+  const logged = previous && { previous };
+  const { epoch } = await client.admin.namespaces.create(name, {
+    kind,
+    ttlMs,
+    replicas,
+    maxBytes,
+    ...logged,
+    ...(ordered && { history: { ms, bytes } }),
   });
+  const lives = ttlMs > 0 ? `, values live for ${durationText(ttlMs)}` : '';
+  const copies = replicas > 0 ? `, ${plural(replicas, 'replica')}` : '';
+  const kept = ordered ? `, history of ${durationText(ms)} or ${size(bytes)}` : '';
+  const fields = ordered && { history_ms: ms, history_bytes: bytes };
+  const quota = maxBytes > 0 && { max_bytes: maxBytes };
+  const told = {
+    name,
+    kind,
+    ...ttlFields(ttlMs),
+    replicas,
+    ...fields,
+    ...logged,
+    ...quota,
+    epoch,
+  };
+  const more = `${kept}${previous ? ', with previous values' : ''}${copies}${lives}`;
+  await session.output.result(
+    told,
+    `${name}: ${kind}${more}${quota ? `, ${quotaText(maxBytes)}` : ''}`,
+  );
 }
 
 function quotaText(maxBytes: number): string {
@@ -147,42 +146,39 @@ function quotaText(maxBytes: number): string {
 }
 
 async function setQuota(session: Session, name: string, maxBytes: number): Promise<void> {
-  await session.withClient(async (client) => {
-    const { epoch } = await client.admin.namespaces.change(name, { maxBytes });
-    const told = { name, max_bytes: maxBytes, epoch };
-    await session.output.result(told, `${name}: ${quotaText(maxBytes)}`);
-  });
+  const client = await session.connect();
+  const { epoch } = await client.admin.namespaces.change(name, { maxBytes });
+  const told = { name, max_bytes: maxBytes, epoch };
+  await session.output.result(told, `${name}: ${quotaText(maxBytes)}`);
 }
 
 async function remove(session: Session, name: string): Promise<void> {
-  await session.withClient(async (client) => {
-    const { epoch } = await client.admin.namespaces.delete(name);
-    await session.output.result({ name, deleted: true, epoch }, `${name} deleted`);
-  });
+  const client = await session.connect();
+  const { epoch } = await client.admin.namespaces.delete(name);
+  await session.output.result({ name, deleted: true, epoch }, `${name} deleted`);
 }
 
 async function list(session: Session): Promise<void> {
-  await session.withClient(async (client) => {
-    const view = await internals(client).view();
-    const { output } = session;
-    const sizes = await sizesOf(client);
-    const rows: string[][] = [];
-    for (const namespace of liveNamespaces(view)) {
-      const { maxBytes = 0 } = namespace;
-      const bytes = sizes.get(namespace.name) ?? null;
-      const fields = await fieldsOf(client, namespace, replicasOf(view));
-      const told = { ...fields, bytes, max_bytes: maxBytes };
-      const { name, kind, history_ms: ms = 0, ttl_ms: ttlMs, replicas, records } = told;
-      if (output.json) await output.result(told, '');
-      else {
-        const lives = ttlMs > 0 ? durationText(ttlMs) : '-';
-        const history = kind === 'ordered' ? durationText(ms) : told.previous ? 'previous' : '-';
-        const use = [bytes === null ? '-' : size(bytes), maxBytes > 0 ? size(maxBytes) : '-'];
-        rows.push([name, kind, history, String(replicas), lives, String(records ?? '-'), ...use]);
-      }
+  const client = await session.connect();
+  const view = await internals(client).view();
+  const { output } = session;
+  const sizes = await sizesOf(client);
+  const rows: string[][] = [];
+  for (const namespace of liveNamespaces(view)) {
+    const { maxBytes = 0 } = namespace;
+    const bytes = sizes.get(namespace.name) ?? null;
+    const fields = await fieldsOf(client, namespace, replicasOf(view));
+    const told = { ...fields, bytes, max_bytes: maxBytes };
+    const { name, kind, history_ms: ms = 0, ttl_ms: ttlMs, replicas, records } = told;
+    if (output.json) await output.result(told, '');
+    else {
+      const lives = ttlMs > 0 ? durationText(ttlMs) : '-';
+      const history = kind === 'ordered' ? durationText(ms) : told.previous ? 'previous' : '-';
+      const use = [bytes === null ? '-' : size(bytes), maxBytes > 0 ? size(maxBytes) : '-'];
+      rows.push([name, kind, history, String(replicas), lives, String(records ?? '-'), ...use]);
     }
-    if (!output.json) await output.result({}, output.table(HEAD, rows));
-  });
+  }
+  if (!output.json) await output.result({}, output.table(HEAD, rows));
 }
 
 const HEAD = ['NAME', 'KIND', 'HISTORY', 'REPLICAS', 'TTL', 'RECORDS', 'SIZE', 'QUOTA'];
@@ -245,23 +241,19 @@ export async function withKeys(
   file: string | undefined,
   use: (keys: Keys) => Promise<void>,
 ): Promise<void> {
-  if (file === undefined) {
-    await session.withKeys(use);
-    return;
-  }
+  if (file === undefined) return use(await session.keys());
   const { namespace } = session;
   if (namespace === undefined) {
     throw CommandError.usage('--session requires --namespace', 'name the causal namespace');
   }
-  await session.withKeys(async (opened) => {
-    if (opened.space.mode !== Mode.Causal) {
-      const what = `namespace ${namespace} is not causal, so --session does not apply to it`;
-      throw new CommandError('INVALID', what, 'leave out --session', Exit.Usage);
-    }
-    checkWritable(file);
-    const causal = opened.keys.session(await tokenIn(file));
-    await use({ ...opened, keys: causal }).finally(() => saveToken(file, causal.token));
-  });
+  const opened = await session.keys();
+  if (opened.space.mode !== Mode.Causal) {
+    const what = `namespace ${namespace} is not causal, so --session does not apply to it`;
+    throw new CommandError('INVALID', what, 'leave out --session', Exit.Usage);
+  }
+  checkWritable(file);
+  const causal = opened.keys.session(await tokenIn(file));
+  return use({ ...opened, keys: causal }).finally(() => saveToken(file, causal.token));
 }
 
 function saveToken(path: string, token: string): void {

@@ -51,13 +51,12 @@ export function addOrderedCommands(program: Command, session: Session): void {
     .description('drop the history of an ordered namespace before a revision')
     .argument('<revision>', 'the oldest one that can still be read', parsePositive)
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config compact 1200')
-    .action((revision: number) =>
-      session.withOrdered(async (space) => {
-        await space.compact(revision);
-        const text = `the history before revision ${revision} is dropped`;
-        await session.output.result({ revision: String(revision), compacted: true }, text);
-      }),
-    );
+    .action(async (revision: number) => {
+      const space = await session.ordered();
+      await space.compact(revision);
+      const text = `the history before revision ${revision} is dropped`;
+      await session.output.result({ revision: String(revision), compacted: true }, text);
+    });
 }
 
 function addElectCommand(program: Command, session: Session): void {
@@ -134,14 +133,18 @@ function addLeaseCommands(program: Command, session: Session): void {
       parseLeaseId,
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease grant 30s')
-    .action((ttlMs: number, { id }: { id?: LeaseId }) =>
-      session.withOrdered(async (space) => printLease(session, await space.lease(ttlMs, { id }))),
-    );
+    .action(async (ttlMs: number, { id }: { id?: LeaseId }) => {
+      const space = await session.ordered();
+      await printLease(session, await space.lease(ttlMs, { id }));
+    });
   lease
     .command('list')
     .description('list the leases, with the time that is left and the number of keys')
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease list')
-    .action(() => session.withOrdered((space) => listLeases(session, space.leases())));
+    .action(async () => {
+      const space = await session.ordered();
+      await listLeases(session, space.leases());
+    });
   lease
     .command('ttl')
     .alias('timetolive')
@@ -149,13 +152,12 @@ function addLeaseCommands(program: Command, session: Session): void {
     .argument('<lease>', 'its number', parseLeaseId)
     .option('--keys', 'also list the keys that it holds')
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease ttl 4711')
-    .action((id: LeaseId, { keys }: { keys?: boolean }) =>
-      session.withOrdered(async (space) => {
-        const found = await space.inspectLease(id, { withKeys: keys });
-        if (found === null) throw ended(hasEnded(id));
-        await listLeases(session, [found]);
-      }),
-    );
+    .action(async (id: LeaseId, { keys }: { keys?: boolean }) => {
+      const space = await session.ordered();
+      const found = await space.inspectLease(id, { withKeys: keys });
+      if (found === null) throw ended(hasEnded(id));
+      await listLeases(session, [found]);
+    });
   lease
     .command('keep-alive')
     .description('renew a lease until Ctrl-C')
@@ -167,12 +169,11 @@ function addLeaseCommands(program: Command, session: Session): void {
     .description('revoke a lease now, and delete its keys')
     .argument('<lease>', 'its number', parseLeaseId)
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease revoke 4711')
-    .action((id: LeaseId) =>
-      session.withOrdered(async (space) => {
-        await (await space.resumeLease(id)).revoke();
-        await session.output.result({ id: String(id), revoked: true }, `lease ${id} revoked`);
-      }),
-    );
+    .action(async (id: LeaseId) => {
+      const space = await session.ordered();
+      await (await space.resumeLease(id)).revoke();
+      await session.output.result({ id: String(id), revoked: true }, `lease ${id} revoked`);
+    });
 }
 
 /** Adds the options of commands that wait for a lock. */
@@ -203,44 +204,43 @@ function lockOptions(
   };
 }
 
-/** Passes on `--namespace` if it is ordered. All other namespaces share their locks. */
-function withLocks(session: Session, use: (locks: Locks) => Promise<void>): Promise<void> {
-  return session.withKeys(({ client, keys, isOrdered }) => use(isOrdered ? keys : client));
+/** Returns `--namespace` if it is ordered. All other namespaces share their locks. */
+async function locksOf(session: Session): Promise<Locks> {
+  const { client, keys, isOrdered } = await session.keys();
+  return isOrdered ? keys : client;
 }
 
 /** Wins an election, and resigns on Ctrl-C or another signal that terminates the process. */
 async function lead(session: Session, name: string, value: string, take: Take): Promise<void> {
-  await withLocks(session, (client) =>
-    unlessEnded(async (ends) => {
-      const lock = await take(client, ends);
-      const resigns = AbortSignal.any([session.surroundings.interrupted, ends]);
-      try {
-        await session.output.result(
-          { name, holder: value, token: String(lock.token) },
-          printable(value),
-        );
-        await anyAborted(lock.signal, resigns);
-        if (resigns.aborted) return;
-        const what = 'the lock was lost, and another process may have won the election';
-        throw new CommandError('LOCK_LOST', what, 'run the command again', Exit.Unknown);
-      } finally {
-        await lock[Symbol.asyncDispose]();
-      }
-    }),
-  );
+  const client = await locksOf(session);
+  await unlessEnded(async (ends) => {
+    const lock = await take(client, ends);
+    const resigns = AbortSignal.any([session.surroundings.interrupted, ends]);
+    try {
+      await session.output.result(
+        { name, holder: value, token: String(lock.token) },
+        printable(value),
+      );
+      await anyAborted(lock.signal, resigns);
+      if (resigns.aborted) return;
+      const what = 'the lock was lost, and another process may have won the election';
+      throw new CommandError('LOCK_LOST', what, 'run the command again', Exit.Unknown);
+    } finally {
+      await lock[Symbol.asyncDispose]();
+    }
+  });
 }
 
 async function observe(session: Session, name: string): Promise<void> {
   const { output, surroundings } = session;
-  await withLocks(session, async (client) => {
-    for await (const first of client.observe(name, { signal: surroundings.interrupted })) {
-      if (first === null) await output.result({ name, holder: null, token: null }, '');
-      else {
-        const fields = { name, ...bytesField('holder', first.value), token: String(first.token) };
-        await output.result(fields, printable(first.value));
-      }
+  const client = await locksOf(session);
+  for await (const first of client.observe(name, { signal: surroundings.interrupted })) {
+    if (first === null) await output.result({ name, holder: null, token: null }, '');
+    else {
+      const fields = { name, ...bytesField('holder', first.value), token: String(first.token) };
+      await output.result(fields, printable(first.value));
     }
-  });
+  }
 }
 
 async function runWithLock(
@@ -249,29 +249,28 @@ async function runWithLock(
   take: Take,
 ): Promise<void> {
   const { runProgram, interrupted } = session.surroundings;
-  await withLocks(session, async (client) => {
-    const lock = await unlessEnded((ends) => take(client, ends));
-    // The lock is needed until the command has finished, also after Ctrl-C.
-    session.endsItself = true;
-    try {
-      const env = { KVS_LOCK_TOKEN: String(lock.token) };
-      const onLeftBehind = (): void => {
-        session.output.note('the lock is held until the background processes of the command exit');
-      };
-      const options = { env, interrupted, lost: lock.signal, onLeftBehind };
-      session.exitCode = await runProgram(command, options);
-      if (lock.held) return;
-    } finally {
-      await lock[Symbol.asyncDispose]();
-    }
-    const what = 'the lock was lost while the command ran, and the command has exited';
-    throw new CommandError(
-      'LOCK_LOST',
-      what,
-      'check what the command has done, because another process may have taken the lock meanwhile',
-      Exit.Unknown,
-    );
-  });
+  const client = await locksOf(session);
+  const lock = await unlessEnded((ends) => take(client, ends));
+  // The lock is needed until the command has finished, also after Ctrl-C.
+  session.endsItself = true;
+  try {
+    const env = { KVS_LOCK_TOKEN: String(lock.token) };
+    const onLeftBehind = (): void => {
+      session.output.note('the lock is held until the background processes of the command exit');
+    };
+    const options = { env, interrupted, lost: lock.signal, onLeftBehind };
+    session.exitCode = await runProgram(command, options);
+    if (lock.held) return;
+  } finally {
+    await lock[Symbol.asyncDispose]();
+  }
+  const what = 'the lock was lost while the command ran, and the command has exited';
+  throw new CommandError(
+    'LOCK_LOST',
+    what,
+    'check what the command has done, because another process may have taken the lock meanwhile',
+    Exit.Unknown,
+  );
 }
 
 /** Returns the queues of all locks that the client can take. */
@@ -287,19 +286,18 @@ async function lockKeys({
 }
 
 async function listLocks(session: Session): Promise<void> {
-  await session.withKeys(async (opened) => {
-    const { output } = session;
-    const rows: string[][] = [];
-    for (const { name, queue } of await queuesIn(await lockKeys(opened))) {
-      const { value: holder, created: token } = queue[0]!;
-      const waiting = queue.length - 1;
-      const fields = { ...bytesField('name', name), ...bytesField('holder', holder) };
-      if (output.json) await output.result({ ...fields, token: String(token), waiting }, '');
-      else rows.push([printable(name), printable(holder), String(token), String(waiting)]);
-    }
-    if (!output.json)
-      await output.result({}, output.table(['NAME', 'HOLDER', 'TOKEN', 'WAITING'], rows));
-  });
+  const opened = await session.keys();
+  const { output } = session;
+  const rows: string[][] = [];
+  for (const { name, queue } of await queuesIn(await lockKeys(opened))) {
+    const { value: holder, created: token } = queue[0]!;
+    const waiting = queue.length - 1;
+    const fields = { ...bytesField('name', name), ...bytesField('holder', holder) };
+    if (output.json) await output.result({ ...fields, token: String(token), waiting }, '');
+    else rows.push([printable(name), printable(holder), String(token), String(waiting)]);
+  }
+  if (!output.json)
+    await output.result({}, output.table(['NAME', 'HOLDER', 'TOKEN', 'WAITING'], rows));
 }
 
 /** `ttl` is in seconds, as in etcdctl. */
@@ -339,14 +337,13 @@ async function listLeases(
 
 async function keepAlive(session: Session, id: LeaseId): Promise<void> {
   const { interrupted } = session.surroundings;
-  await session.withOrdered(async (space) => {
-    const lease = await space.resumeLease(id);
-    const text = `lease ${id} is renewed for ${durationText(lease.ttlMs)} at a time`;
-    await session.output.result(leaseFields(lease), text);
-    await anyAborted(lease.signal, interrupted);
-    if (!interrupted.aborted) throw lease.signal.reason;
-    lease.abandon();
-  });
+  const space = await session.ordered();
+  const lease = await space.resumeLease(id);
+  const text = `lease ${id} is renewed for ${durationText(lease.ttlMs)} at a time`;
+  await session.output.result(leaseFields(lease), text);
+  await anyAborted(lease.signal, interrupted);
+  if (!interrupted.aborted) throw lease.signal.reason;
+  lease.abandon();
 }
 
 async function anyAborted(...signals: AbortSignal[]): Promise<void> {

@@ -95,16 +95,15 @@ async function steer(
   session: Session,
   steering: { paused?: boolean; cancel?: boolean },
 ): Promise<void> {
-  await session.withClient(async (client) => {
-    const before = steering.cancel === true ? await internals(client).status() : null;
-    const cancelled = before?.viewChange?.phase === 'idle' ? '; nothing to cancel' : '; cancelled';
-    const { epoch, paused } = await client.admin.rebalance.steer(steering);
-    const state = paused ? 'paused' : 'on';
-    await session.output.result(
-      { epoch, paused },
-      `rebalancing is ${state}${before === null ? '' : cancelled}`,
-    );
-  });
+  const client = await session.connect();
+  const before = steering.cancel === true ? await internals(client).status() : null;
+  const cancelled = before?.viewChange?.phase === 'idle' ? '; nothing to cancel' : '; cancelled';
+  const { epoch, paused } = await client.admin.rebalance.steer(steering);
+  const state = paused ? 'paused' : 'on';
+  await session.output.result(
+    { epoch, paused },
+    `rebalancing is ${state}${before === null ? '' : cancelled}`,
+  );
 }
 
 async function showRebalance(session: Session): Promise<void> {
@@ -195,36 +194,34 @@ function rebalanceScreen(
 
 async function preview(session: Session, added: number, without: string[]): Promise<void> {
   const ids = without.length === 0 ? [] : await serverIds(session, without);
-  await session.withClient(async (client) => {
-    await showPreview(session, await client.admin.rebalance.preview({ added, without: ids }));
-  });
+  const client = await session.connect();
+  await showPreview(session, await client.admin.rebalance.preview({ added, without: ids }));
 }
 
 async function compare(session: Session, servers: number | undefined): Promise<void> {
-  await session.withClient(async (client) => {
-    const { members, parameters } = await internals(client).view();
-    const up = Array.from(members.values()).filter(({ state }) => state === MemberState.Up);
-    const rows = comparePolicies(servers ?? Math.max(2, up.length), parameters);
-    const { output } = session;
-    if (output.json) {
-      for (const row of rows) await output.result(comparisonFields(row), '');
-      return;
-    }
-    const cells = rows.map((row) => [
-      row.policy,
-      String(row.servers),
-      row.replicasOverMean.toFixed(3),
-      row.primariesOverMean.toFixed(3),
-      movement(row.join, output.wide),
-      movement(row.leave, output.wide),
-    ]);
-    const head = ['POLICY', 'SERVERS', 'REPLICAS', 'PRIMARIES', '+1 SERVER MOVES', '-1 MOVES'];
-    await output.result(
-      {},
-      'load of the fullest server divided by the mean; ' +
-        `replicas moved when a server joins or leaves\n${output.table(head, cells)}`,
-    );
-  });
+  const client = await session.connect();
+  const { members, parameters } = await internals(client).view();
+  const up = Array.from(members.values()).filter(({ state }) => state === MemberState.Up);
+  const rows = comparePolicies(servers ?? Math.max(2, up.length), parameters);
+  const { output } = session;
+  if (output.json) {
+    for (const row of rows) await output.result(comparisonFields(row), '');
+    return;
+  }
+  const cells = rows.map((row) => [
+    row.policy,
+    String(row.servers),
+    row.replicasOverMean.toFixed(3),
+    row.primariesOverMean.toFixed(3),
+    movement(row.join, output.wide),
+    movement(row.leave, output.wide),
+  ]);
+  const head = ['POLICY', 'SERVERS', 'REPLICAS', 'PRIMARIES', '+1 SERVER MOVES', '-1 MOVES'];
+  await output.result(
+    {},
+    'load of the fullest server divided by the mean; ' +
+      `replicas moved when a server joins or leaves\n${output.table(head, cells)}`,
+  );
 }
 
 function comparisonFields(row: PolicyRow): Record<string, unknown> {

@@ -136,7 +136,7 @@ async function judgeStop(session: Session, ids: readonly string[]): Promise<Stop
     const hint = '`kvs-client members` lists the servers';
     throw new CommandError('UNKNOWN_SERVER', `there is no server ${id}`, hint, Exit.Refused);
   });
-  const view = await session.withClient((client) => viewFrom(client, epoch));
+  const view = await viewFrom(await session.connect(), epoch);
   const running = runningIn(view);
   for (const { member, isSilent } of members) if (isSilent) running.delete(member?.ordinal ?? 0);
   const unheard = new Map(members.map((one) => [one.member?.ordinal, one.unheardSecondaries]));
@@ -165,27 +165,26 @@ async function viewFrom(client: KvsClient, epoch: number): Promise<View> {
 async function drain(session: Session, name: string, options: DrainOptions): Promise<void> {
   const { id, server, who } = await serverNamed(session, name);
   const undo = options.undo === true;
-  await session.withClient(async (client) => {
-    if (options.dryRun === true) {
-      await showPreview(session, await client.admin.rebalance.preview({ without: [id] }));
-      return;
-    }
-    const { epoch, buckets } = await client.admin.servers.drain(id, { undo });
-    if (undo) {
-      await session.output.result(
-        { server, id, epoch, drained: false },
-        `${who} gets its share again`,
-      );
-      return;
-    }
-    const { held, isEmpty, waitsFor } = await progressOf(session, id, buckets, options.wait);
-    const said = isEmpty
-      ? `is drained: it holds nothing and can be stopped (it held ${plural(buckets, 'replica')})`
-      : `is draining: it still holds ${count(held)} of ${plural(buckets, 'replica')}` +
-        (waitsFor && `; waits: ${waitsFor}`);
-    const fields = { server, id, epoch, drained: true, empty: isEmpty, replicas: held };
-    await session.output.result(fields, session.advice(`${who} ${said}`));
-  });
+  const client = await session.connect();
+  if (options.dryRun === true) {
+    await showPreview(session, await client.admin.rebalance.preview({ without: [id] }));
+    return;
+  }
+  const { epoch, buckets } = await client.admin.servers.drain(id, { undo });
+  if (undo) {
+    await session.output.result(
+      { server, id, epoch, drained: false },
+      `${who} gets its share again`,
+    );
+    return;
+  }
+  const { held, isEmpty, waitsFor } = await progressOf(session, id, buckets, options.wait);
+  const said = isEmpty
+    ? `is drained: it holds nothing and can be stopped (it held ${plural(buckets, 'replica')})`
+    : `is draining: it still holds ${count(held)} of ${plural(buckets, 'replica')}` +
+      (waitsFor && `; waits: ${waitsFor}`);
+  const fields = { server, id, epoch, drained: true, empty: isEmpty, replicas: held };
+  await session.output.result(fields, session.advice(`${who} ${said}`));
 }
 
 /** Shows progress until the drain has finished. After Ctrl-C the server continues to drain. */
@@ -215,29 +214,28 @@ async function progressOf(
 async function remove(session: Session, name: string, options: RemoveOptions): Promise<void> {
   const { id, server, who, numberOf } = await serverNamed(session, name);
   const { acceptDataLoss = false, dryRun = false } = options;
-  await session.withClient(async (client) => {
-    const answer = await client.admin.servers.remove(id, { acceptDataLoss, dryRun });
-    const { epoch, buckets, bucketsLost, older, preview } = answer;
-    const fields = { server, id, epoch, buckets, ...lossFields(answer, numberOf) };
-    if (preview !== undefined) {
-      const held = `${who} has ${plural(buckets, 'replica')}`;
-      const command = `kvs-client server remove ${server} --accept-data-loss`;
-      const accept = `to accept that: \`${command}\``;
-      const next = bucketsLost + older.length > 0 ? [session.advice(accept)] : [];
-      await showPreview(session, preview, fields, [
-        held,
-        ...lossLines(answer, options, numberOf),
-        ...next,
-        '',
-      ]);
-      return;
-    }
-    const lines = [
-      `removed ${who} at epoch ${epoch}; it cannot return`,
+  const client = await session.connect();
+  const answer = await client.admin.servers.remove(id, { acceptDataLoss, dryRun });
+  const { epoch, buckets, bucketsLost, older, preview } = answer;
+  const fields = { server, id, epoch, buckets, ...lossFields(answer, numberOf) };
+  if (preview !== undefined) {
+    const held = `${who} has ${plural(buckets, 'replica')}`;
+    const command = `kvs-client server remove ${server} --accept-data-loss`;
+    const accept = `to accept that: \`${command}\``;
+    const next = bucketsLost + older.length > 0 ? [session.advice(accept)] : [];
+    await showPreview(session, preview, fields, [
+      held,
       ...lossLines(answer, options, numberOf),
-    ];
-    await session.output.result(fields, lines.join('\n'));
-  });
+      ...next,
+      '',
+    ]);
+    return;
+  }
+  const lines = [
+    `removed ${who} at epoch ${epoch}; it cannot return`,
+    ...lossLines(answer, options, numberOf),
+  ];
+  await session.output.result(fields, lines.join('\n'));
 }
 
 async function resume(session: Session, names: string[], options: RemoveOptions): Promise<void> {
@@ -245,22 +243,18 @@ async function resume(session: Session, names: string[], options: RemoveOptions)
   const numberOf = numbersIn(status);
   const ids = idsIn(status, names);
   const request = { ids, acceptDataLoss: options.acceptDataLoss === true };
-  await session.withClient(async (client) => {
-    const answer = await internals(client).resumeServers(request);
-    const { epoch, bucketsLost, older, bucketsDiscarded } = answer;
-    const lines = [
-      `resumed server ${ids.map(numberOf).join(', ')} at epoch ${epoch}`,
-      ...(bucketsLost + older.length > 0 ? lossLines(answer, options, numberOf) : []),
-      ...(bucketsDiscarded > 0
-        ? [`the kept writes of ${plural(bucketsDiscarded, 'bucket')} are deleted`]
-        : []),
-    ];
-    const fields = { servers: ids.map(numberOf), epoch, ...lossFields(answer, numberOf) };
-    await session.output.result(
-      { ...fields, buckets_discarded: bucketsDiscarded },
-      lines.join('\n'),
-    );
-  });
+  const client = await session.connect();
+  const answer = await internals(client).resumeServers(request);
+  const { epoch, bucketsLost, older, bucketsDiscarded } = answer;
+  const lines = [
+    `resumed server ${ids.map(numberOf).join(', ')} at epoch ${epoch}`,
+    ...(bucketsLost + older.length > 0 ? lossLines(answer, options, numberOf) : []),
+    ...(bucketsDiscarded > 0
+      ? [`the kept writes of ${plural(bucketsDiscarded, 'bucket')} are deleted`]
+      : []),
+  ];
+  const fields = { servers: ids.map(numberOf), epoch, ...lossFields(answer, numberOf) };
+  await session.output.result({ ...fields, buckets_discarded: bucketsDiscarded }, lines.join('\n'));
 }
 
 type Losses = Pick<Removed, 'bucketsLost' | 'older'> & { readonly mayHaveCausalWrites?: boolean };

@@ -42,25 +42,23 @@ export function addSettingsCommands(program: Command, session: Session): void {
 }
 
 async function show(session: Session): Promise<void> {
-  await session.withClient(async (client) => {
-    const { epoch, parameters } = await internals(client).view();
-    const { fields, lines } = described(parameters);
-    const text = lines.map(([name = '', value = '']) => `${name.padEnd(15)} ${value}`).join('\n');
-    await session.output.result({ epoch, ...fields }, text);
-  });
+  const client = await session.connect();
+  const { epoch, parameters } = await internals(client).view();
+  const { fields, lines } = described(parameters);
+  const text = lines.map(([name = '', value = '']) => `${name.padEnd(15)} ${value}`).join('\n');
+  await session.output.result({ epoch, ...fields }, text);
 }
 
 async function change(session: Session, pairs: readonly string[], dryRun: boolean): Promise<void> {
   const wanted = Object.assign({}, ...pairs.map(parsePair)) as SettingsChange;
-  await session.withClient(async (client) => {
-    const { epoch, effects, preview } = await client.admin.settings.change(wanted, { dryRun });
-    const said = effects.length === 0 ? ['nothing changes'] : effects;
-    if (preview !== undefined) {
-      await showPreview(session, preview, { epoch, effects }, [...said, '']);
-      return;
-    }
-    await session.output.result({ epoch, effects }, said.join('\n'));
-  });
+  const client = await session.connect();
+  const { epoch, effects, preview } = await client.admin.settings.change(wanted, { dryRun });
+  const said = effects.length === 0 ? ['nothing changes'] : effects;
+  if (preview !== undefined) {
+    await showPreview(session, preview, { epoch, effects }, [...said, '']);
+    return;
+  }
+  await session.output.result({ epoch, effects }, said.join('\n'));
 }
 
 function parsePair(pair: string): SettingsChange {

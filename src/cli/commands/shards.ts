@@ -57,104 +57,89 @@ export function addShardCommands(program: Command, session: Session): void {
 }
 
 async function list(session: Session): Promise<void> {
-  await session.withClient(async (client) => {
-    const all = await client.admin.shards.list();
-    const { output } = session;
-    if (output.json) {
-      for (const one of all) await output.result(fieldsOf(one), '');
-      return;
-    }
-    const cells = all.map((one) => [
-      String(one.shard),
-      count(one.members.length),
-      count(one.members.filter(({ isInSync }) => isInSync).length),
-      countText(one.records, one.uncounted),
-      one.members.map(({ ordinal }) => ordinal).join(' '),
-    ]);
-    await output.result(
-      {},
-      output.table(['SHARD', 'SERVERS', 'IN SYNC', 'KEYS', 'MEMBERS'], cells),
-    );
-  });
+  const client = await session.connect();
+  const all = await client.admin.shards.list();
+  const { output } = session;
+  if (output.json) {
+    for (const one of all) await output.result(fieldsOf(one), '');
+    return;
+  }
+  const cells = all.map((one) => [
+    String(one.shard),
+    count(one.members.length),
+    count(one.members.filter(({ isInSync }) => isInSync).length),
+    countText(one.records, one.uncounted),
+    one.members.map(({ ordinal }) => ordinal).join(' '),
+  ]);
+  await output.result({}, output.table(['SHARD', 'SERVERS', 'IN SYNC', 'KEYS', 'MEMBERS'], cells));
 }
 
 async function members(session: Session, shard: number): Promise<void> {
-  await withShard(session, shard, async (one) => {
-    const cells = one.members.map((member) => {
-      const { ordinal, id, address, state, records } = member;
-      return [String(ordinal), id, address, stateOf(member), state === 'up' ? count(records) : '-'];
-    });
-    await session.output.result(
-      fieldsOf(one),
-      session.output.table(['SERVER', 'ID', 'ADDRESS', 'STATE', 'KEYS'], cells, ['ID']),
-    );
+  const one = await shardNumbered(session, shard);
+  const cells = one.members.map((member) => {
+    const { ordinal, id, address, state, records } = member;
+    return [String(ordinal), id, address, stateOf(member), state === 'up' ? count(records) : '-'];
   });
+  await session.output.result(
+    fieldsOf(one),
+    session.output.table(['SERVER', 'ID', 'ADDRESS', 'STATE', 'KEYS'], cells, ['ID']),
+  );
 }
 
 async function keys(session: Session, shard: number): Promise<void> {
-  await withShard(session, shard, (one) => {
-    return session.output.result(fieldsOf(one), countText(one.records, one.uncounted));
-  });
+  const one = await shardNumbered(session, shard);
+  return session.output.result(fieldsOf(one), countText(one.records, one.uncounted));
 }
 
 async function shardOf(session: Session, name: string): Promise<void> {
   const { id, server, who } = await serverNamed(session, name);
-  await session.withClient(async (client) => {
-    const all = await client.admin.shards.list();
-    const found = all.find((one) => one.members.some((member) => member.id === id));
-    if (found === undefined) {
-      const what = `${who} belongs to no shard`;
-      throw new CommandError('NOT_FOUND', what, 'see `kvs-client shards list`', Exit.NotFound);
-    }
-    await session.output.result({ server, id, shard: found.shard }, String(found.shard));
-  });
+  const client = await session.connect();
+  const all = await client.admin.shards.list();
+  const found = all.find((one) => one.members.some((member) => member.id === id));
+  if (found === undefined) {
+    const what = `${who} belongs to no shard`;
+    throw new CommandError('NOT_FOUND', what, 'see `kvs-client shards list`', Exit.NotFound);
+  }
+  await session.output.result({ server, id, shard: found.shard }, String(found.shard));
 }
 
 async function addMember(session: Session, shard: number, name: string): Promise<void> {
   const { id, server, who } = await serverNamed(session, name);
-  await session.withClient(async (client) => {
-    const { epoch } = await client.admin.shards.addServer(shard, id);
-    await session.output.result(
-      { shard, server, id, epoch },
-      `${who} joins shard ${shard}, epoch ${epoch}`,
-    );
-  });
+  const client = await session.connect();
+  const { epoch } = await client.admin.shards.addServer(shard, id);
+  await session.output.result(
+    { shard, server, id, epoch },
+    `${who} joins shard ${shard}, epoch ${epoch}`,
+  );
 }
 
 async function reshard(session: Session, shards: number, dryRun: boolean): Promise<void> {
-  await session.withClient(async (client) => {
-    const { epoch, preview } = await client.admin.shards.resize(shards, { dryRun });
-    if (preview !== undefined) {
-      await showPreview(session, preview);
-      return;
-    }
-    const said = `resharding to ${plural(shards, 'shard')}, epoch ${epoch}`;
-    await session.output.result({ shards, epoch }, `${said}; see kvs-client rebalance status`);
-  });
+  const client = await session.connect();
+  const { epoch, preview } = await client.admin.shards.resize(shards, { dryRun });
+  if (preview !== undefined) {
+    await showPreview(session, preview);
+    return;
+  }
+  const said = `resharding to ${plural(shards, 'shard')}, epoch ${epoch}`;
+  await session.output.result({ shards, epoch }, `${said}; see kvs-client rebalance status`);
 }
 
 async function remove(session: Session, shard: number): Promise<void> {
-  await session.withClient(async (client) => {
-    const { epoch } = await client.admin.shards.remove(shard);
-    const said = `shard ${shard} is being removed: its servers are draining, epoch ${epoch}`;
-    await session.output.result({ shard, epoch }, `${said}; see kvs-client rebalance status`);
-  });
+  const client = await session.connect();
+  const { epoch } = await client.admin.shards.remove(shard);
+  const said = `shard ${shard} is being removed: its servers are draining, epoch ${epoch}`;
+  await session.output.result({ shard, epoch }, `${said}; see kvs-client rebalance status`);
 }
 
-async function withShard(
-  session: Session,
-  shard: number,
-  use: (shard: Shard) => Promise<void>,
-): Promise<void> {
-  await session.withClient(async (client) => {
-    const all = await client.admin.shards.list();
-    const found = all.find((one) => one.shard === shard);
-    if (found === undefined) {
-      const what = `there is no shard ${shard}; the number of shards is ${all.length}`;
-      throw new CommandError('NOT_FOUND', what, 'see `kvs-client shards list`', Exit.NotFound);
-    }
-    await use(found);
-  });
+async function shardNumbered(session: Session, shard: number): Promise<Shard> {
+  const client = await session.connect();
+  const all = await client.admin.shards.list();
+  const found = all.find((one) => one.shard === shard);
+  if (found === undefined) {
+    const what = `there is no shard ${shard}; the number of shards is ${all.length}`;
+    throw new CommandError('NOT_FOUND', what, 'see `kvs-client shards list`', Exit.NotFound);
+  }
+  return found;
 }
 
 function fieldsOf(one: Shard): Record<string, unknown> {

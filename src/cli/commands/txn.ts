@@ -84,21 +84,20 @@ async function transact(session: Session, lines: Lines): Promise<void> {
     do: stepsOf('success', lines.do),
     else: stepsOf('failure', lines.else),
   };
-  await session.withOrdered(async (space) => {
-    const { succeeded, version, results, counts } = await space.transact(transaction);
-    const steps = succeeded ? transaction.do : transaction.else;
-    const texts = steps.flatMap((step, at) => textOf(session, step, results[at] ?? [], counts[at]));
-    await session.output.result(
-      {
-        succeeded,
-        version: String(version),
-        results: results.map((one) => one.map(fieldsOf)),
-        counts,
-      },
-      [succeeded ? 'SUCCESS' : 'FAILURE', ...texts].join('\n'),
-    );
-    if (!succeeded && steps.every(isRead)) session.exitCode = Exit.NotMet;
-  });
+  const space = await session.ordered();
+  const { succeeded, version, results, counts } = await space.transact(transaction);
+  const steps = succeeded ? transaction.do : transaction.else;
+  const texts = steps.flatMap((step, at) => textOf(session, step, results[at] ?? [], counts[at]));
+  await session.output.result(
+    {
+      succeeded,
+      version: String(version),
+      results: results.map((one) => one.map(fieldsOf)),
+      counts,
+    },
+    [succeeded ? 'SUCCESS' : 'FAILURE', ...texts].join('\n'),
+  );
+  if (!succeeded && steps.every(isRead)) session.exitCode = Exit.NotMet;
 }
 
 function isRead(step: Action): boolean {

@@ -65,15 +65,14 @@ function processFields(process: string, address: string, state: string, build?: 
 }
 
 async function finalize(session: Session): Promise<void> {
-  await session.withClient(async (client) => {
-    const { epoch, protocol, formerProtocol } = await internals(client).finalizeUpgrade();
-    await session.output.result(
-      { epoch, protocol, former_protocol: formerProtocol },
-      protocol === formerProtocol
-        ? `nothing changes: protocol version ${protocol} is active, and no process has a newer one`
-        : `protocol version ${protocol} is active from epoch ${epoch} on`,
-    );
-  });
+  const client = await session.connect();
+  const { epoch, protocol, formerProtocol } = await internals(client).finalizeUpgrade();
+  await session.output.result(
+    { epoch, protocol, former_protocol: formerProtocol },
+    protocol === formerProtocol
+      ? `nothing changes: protocol version ${protocol} is active, and no process has a newer one`
+      : `protocol version ${protocol} is active from epoch ${epoch} on`,
+  );
 }
 
 export function upgradeFields(upgrade: UpgradeStatus | undefined): object | null {

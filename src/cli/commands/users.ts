@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import { type Command, Option } from 'commander';
 
 import { commandText } from '../../core/common/advice.js';
-import type { KvsClient, Permission, User } from '../../client/index.js';
+import type { Permission, User } from '../../client/index.js';
 import { DEFAULT_NAMESPACE } from '../../core/view/namespace.js';
 import { tokenIdOf } from '../../core/view/access.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
@@ -128,42 +128,41 @@ async function change(
       'add --read SCOPE, --write SCOPE or --admin',
     );
   }
-  await session.withClient(async (client) => {
-    for (const [done, permission] of permissions.entries()) {
-      try {
-        await client.admin.users[method](name, permission);
-      } catch (error) {
-        if (done === 0) throw error;
-        const { code, message } = failureOf(error);
-        const hint = `the first ${done} of ${permissions.length} permissions were changed`;
-        throw new CommandError(code, message, hint, Exit.Unknown);
-      }
+  const client = await session.connect();
+  for (const [done, permission] of permissions.entries()) {
+    try {
+      await client.admin.users[method](name, permission);
+    } catch (error) {
+      if (done === 0) throw error;
+      const { code, message } = failureOf(error);
+      const hint = `the first ${done} of ${permissions.length} permissions were changed`;
+      throw new CommandError(code, message, hint, Exit.Unknown);
     }
-    const users = await client.admin.users.list().catch((error: unknown) => {
-      session.output.note(
-        `the permissions were changed, but reading them back failed: ${failureOf(error).message}`,
-      );
-      return null;
-    });
-    if (users === null) return;
-    const fields = fieldsOf(users.find((user) => user.name === name) ?? { ...NOTHING, name });
-    await session.output.result(fields, `${name}: ${grantsText(fields)}`);
+  }
+  const users = await client.admin.users.list().catch((error: unknown) => {
+    session.output.note(
+      `the permissions were changed, but reading them back failed: ${failureOf(error).message}`,
+    );
+    return null;
   });
+  if (users === null) return;
+  const fields = fieldsOf(users.find((user) => user.name === name) ?? { ...NOTHING, name });
+  await session.output.result(fields, `${name}: ${grantsText(fields)}`);
 }
 
 async function bind(session: Session, name: string, bound: string | null): Promise<void> {
-  await session.withClient(async ({ admin: { users } }) => {
-    const { epoch } = await (bound === null ? users.unbind(name) : users.bind(name, bound));
-    const text = bound === null ? `${name} is not bound` : `${name} is bound to ${bound}`;
-    await session.output.result({ name, bound, epoch }, text);
-  });
+  const {
+    admin: { users },
+  } = await session.connect();
+  const { epoch } = await (bound === null ? users.unbind(name) : users.bind(name, bound));
+  const text = bound === null ? `${name} is not bound` : `${name} is bound to ${bound}`;
+  await session.output.result({ name, bound, epoch }, text);
 }
 
 async function remove(session: Session, name: string): Promise<void> {
-  await session.withClient(async (client) => {
-    const { epoch } = await client.admin.users.remove(name);
-    await session.output.result({ name, deleted: true, epoch }, `${name} removed`);
-  });
+  const client = await session.connect();
+  const { epoch } = await client.admin.users.remove(name);
+  await session.output.result({ name, deleted: true, epoch }, `${name} removed`);
 }
 
 async function create(
@@ -176,66 +175,62 @@ async function create(
     refuseExisting(path);
     checkWritable(path);
   }
-  await session.withClient(async (client) => {
-    const token = await client.admin.tokens.create(name, ttlMs === undefined ? {} : { ttlMs });
-    const id = tokenIdOf(createHash('sha256').update(token).digest('hex'));
-    if (path !== undefined) {
-      try {
-        refuseExisting(path);
-        writeFiles({ path, text: `${token}\n` });
-      } catch (error) {
-        const { code, message } = failureOf(error);
-        const hint = `the token ${id} was created but not saved; revoke it with \`token revoke\``;
-        throw new CommandError(code, message, hint, Exit.Unknown);
-      }
-      await session.output.result({ name, id, file: path }, `wrote ${path}`);
-      return;
+  const client = await session.connect();
+  const token = await client.admin.tokens.create(name, ttlMs === undefined ? {} : { ttlMs });
+  const id = tokenIdOf(createHash('sha256').update(token).digest('hex'));
+  if (path !== undefined) {
+    try {
+      refuseExisting(path);
+      writeFiles({ path, text: `${token}\n` });
+    } catch (error) {
+      const { code, message } = failureOf(error);
+      const hint = `the token ${id} was created but not saved; revoke it with \`token revoke\``;
+      throw new CommandError(code, message, hint, Exit.Unknown);
     }
-    await session.output.result({ name, id, token }, token);
-    session.output.note(`keep this token: it is not shown again; its id is ${id}`);
-  });
+    await session.output.result({ name, id, file: path }, `wrote ${path}`);
+    return;
+  }
+  await session.output.result({ name, id, token }, token);
+  session.output.note(`keep this token: it is not shown again; its id is ${id}`);
 }
 
 async function revokeToken(session: Session, name: string, { id }: { id?: string }): Promise<void> {
   const only = id === undefined ? {} : { id };
-  await session.withClient(async (client) => {
-    const { epoch } = await client.admin.tokens.revoke(name, only);
-    const text = `${id === undefined ? 'all tokens' : `token ${id}`} of ${name} revoked`;
-    await session.output.result({ name, ...only, revoked: true, epoch }, text);
-    session.output.note(
-      `${name} keeps its permissions; ` +
-        `${commandText('kvs-client user revoke', name, '--all')} removes them`,
-    );
-  });
+  const client = await session.connect();
+  const { epoch } = await client.admin.tokens.revoke(name, only);
+  const text = `${id === undefined ? 'all tokens' : `token ${id}`} of ${name} revoked`;
+  await session.output.result({ name, ...only, revoked: true, epoch }, text);
+  session.output.note(
+    `${name} keeps its permissions; ` +
+      `${commandText('kvs-client user revoke', name, '--all')} removes them`,
+  );
 }
 
 async function list(session: Session): Promise<void> {
-  await session.withClient(async (client: KvsClient) => {
-    const { output } = session;
-    const users = (await client.admin.users.list()).map(fieldsOf);
-    if (output.json) for (const user of users) await output.result(user, '');
-    else {
-      const rows = users.map((user) => {
-        return [user.name, user.kind, grantsText(user), user.expires ?? '-', user.bound ?? '-'];
-      });
-      const head = ['NAME', 'KIND', 'GRANTS', 'EXPIRES', 'BOUND'];
-      await output.result({}, output.table(head, rows, ['EXPIRES']));
-    }
-  });
+  const client = await session.connect();
+  const { output } = session;
+  const users = (await client.admin.users.list()).map(fieldsOf);
+  if (output.json) for (const user of users) await output.result(user, '');
+  else {
+    const rows = users.map((user) => {
+      return [user.name, user.kind, grantsText(user), user.expires ?? '-', user.bound ?? '-'];
+    });
+    const head = ['NAME', 'KIND', 'GRANTS', 'EXPIRES', 'BOUND'];
+    await output.result({}, output.table(head, rows, ['EXPIRES']));
+  }
 }
 
 async function listTokens(session: Session): Promise<void> {
-  await session.withClient(async (client: KvsClient) => {
-    const { output } = session;
-    const tokens = (await client.admin.users.list()).flatMap(({ name, tokens: own }) =>
-      own.map(({ id, expiresMs }) => ({ name, id, expires: expiryOf(expiresMs) })),
-    );
-    if (output.json) for (const token of tokens) await output.result(token, '');
-    else {
-      const rows = tokens.map(({ name, id, expires }) => [name, id, expires ?? '-']);
-      await output.result({}, output.table(['NAME', 'ID', 'EXPIRES'], rows));
-    }
-  });
+  const client = await session.connect();
+  const { output } = session;
+  const tokens = (await client.admin.users.list()).flatMap(({ name, tokens: own }) =>
+    own.map(({ id, expiresMs }) => ({ name, id, expires: expiryOf(expiresMs) })),
+  );
+  if (output.json) for (const token of tokens) await output.result(token, '');
+  else {
+    const rows = tokens.map(({ name, id, expires }) => [name, id, expires ?? '-']);
+    await output.result({}, output.table(['NAME', 'ID', 'EXPIRES'], rows));
+  }
 }
 
 function expiryOf(expiresMs: number): string | null {

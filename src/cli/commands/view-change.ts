@@ -56,21 +56,20 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
     const hint = 'compare the address with `kvs-client members`, or start that server first';
     throw new CommandError('UNKNOWN_SERVER', what, hint, Exit.Refused);
   }
-  await session.withClient(async (client) => {
-    const dryRun = options.dryRun === true;
-    const { epoch, replicas, preview } = await client.admin.servers.choose(ids, { dryRun });
-    if (preview !== undefined) {
-      await showPreview(session, preview, {}, notes);
-      return;
-    }
-    const done = options.wait ? await untilDone(session, epoch, all) : null;
-    if (replicas > 0 && done?.cancelled === true) throw takenBack('the view change');
-    const fields = replicas > 0 && done !== null && movedFields(done);
-    await session.output.result(
-      { epoch, servers: ids, yet_to_join: absent, planned: replicas, ...fields },
-      [...notes, replicas === 0 ? 'nothing to move' : resultLine(replicas, done)].join('\n'),
-    );
-  });
+  const client = await session.connect();
+  const dryRun = options.dryRun === true;
+  const { epoch, replicas, preview } = await client.admin.servers.choose(ids, { dryRun });
+  if (preview !== undefined) {
+    await showPreview(session, preview, {}, notes);
+    return;
+  }
+  const done = options.wait ? await untilDone(session, epoch, all) : null;
+  if (replicas > 0 && done?.cancelled === true) throw takenBack('the view change');
+  const fields = replicas > 0 && done !== null && movedFields(done);
+  await session.output.result(
+    { epoch, servers: ids, yet_to_join: absent, planned: replicas, ...fields },
+    [...notes, replicas === 0 ? 'nothing to move' : resultLine(replicas, done)].join('\n'),
+  );
 }
 
 /**

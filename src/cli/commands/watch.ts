@@ -101,24 +101,23 @@ async function watch(session: Session, prefix: string, options: WatchOptions): P
   const selection = selectionOf(session, prefix, options);
   const wanted = { ...wantedBy(options), signal: surroundings.interrupted };
   let left = options.limit ?? Infinity;
-  await session.withKeys(async ({ keys }) => {
-    async function* begin(): AsyncGenerator<KeysChanged> {
-      const opened = await keys.watch(selection, wanted);
-      if (opened.token) yield { changes: [], token: opened.token };
-      yield* opened;
+  const { keys } = await session.keys();
+  async function* begin(): AsyncGenerator<KeysChanged> {
+    const opened = await keys.watch(selection, wanted);
+    if (opened.token) yield { changes: [], token: opened.token };
+    yield* opened;
+  }
+  const elements = options.snapshot === true ? withNewSnapshots(session, begin) : begin();
+  for await (const event of eventsOf(elements, progress)) {
+    if (event.kind === 'progress') {
+      await output.result({ ...event }, `(progress) ${event.token}`);
+      continue;
     }
-    const elements = options.snapshot === true ? withNewSnapshots(session, begin) : begin();
-    for await (const event of eventsOf(elements, progress)) {
-      if (event.kind === 'progress') {
-        await output.result({ ...event }, `(progress) ${event.token}`);
-        continue;
-      }
-      await printEvent(session, event);
-      if (exec !== undefined) await runFor(session, exec, event);
-      left -= 1;
-      if (left === 0 || surroundings.interrupted.aborted) return;
-    }
-  });
+    await printEvent(session, event);
+    if (exec !== undefined) await runFor(session, exec, event);
+    left -= 1;
+    if (left === 0 || surroundings.interrupted.aborted) return;
+  }
 }
 
 function selectionOf(session: Session, prefix: string, options: WatchOptions): Range {
