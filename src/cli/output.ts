@@ -47,6 +47,12 @@ export class Output {
     return table(head, rows);
   }
 
+  /** Prints one JSON object for each item, or else the text for all of them. */
+  async list(items: Iterable<Record<string, unknown>>, text: string): Promise<void> {
+    if (this.json) for (const item of items) await this.result(item, '');
+    else await this.result({}, text);
+  }
+
   /** Prints one result in the selected form, with a line end. `paint` colours the escaped text. */
   async result(
     json: Record<string, unknown>,

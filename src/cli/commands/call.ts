@@ -204,12 +204,10 @@ async function list({ output }: Session, services: readonly DescService[]): Prom
 async function describe({ output }: Session, { input }: DescMethod): Promise<void> {
   const { fieldRows } = await import('../call/request-json.js');
   const rows = fieldRows(input);
-  if (output.json) for (const row of rows) await output.result({ ...row }, '');
-  else if (rows.length === 0) await output.result({}, 'the request has no fields');
-  else {
-    const cells = rows.map(({ field, takes }) => [field, takes]);
-    await output.result({}, output.table(['FIELD', 'TAKES'], cells));
-  }
+  const cells = rows.map(({ field, takes }) => [field, takes]);
+  const table = output.table(['FIELD', 'TAKES'], cells);
+  const fields = rows.map((row) => ({ ...row }));
+  await output.list(fields, rows.length === 0 ? 'the request has no fields' : table);
 }
 
 async function send(

@@ -177,15 +177,11 @@ async function list(session: Session, dir: string): Promise<void> {
   const { output } = session;
   const { listCertificates } = await import('../files/certs-directory.js');
   const certificates = await listCertificates(dir);
-  for (const { expires, ...fields } of output.json ? certificates : []) {
-    await output.result({ ...fields, expires: expires.toISOString() }, '');
-  }
-  if (!output.json) {
-    const rows = certificates.map(({ file, name, kind, expires }) => {
-      return [file, name, kind, dayOf(expires)];
-    });
-    await output.result({}, output.table(['FILE', 'NAME', 'KIND', 'EXPIRES'], rows));
-  }
+  const rows = certificates.map((one) => [one.file, one.name, one.kind, dayOf(one.expires)]);
+  await output.list(
+    certificates.map(({ expires, ...fields }) => ({ ...fields, expires: expires.toISOString() })),
+    output.table(['FILE', 'NAME', 'KIND', 'EXPIRES'], rows),
+  );
   for (const { file, name, kind, expires } of certificates) {
     const leftMs = expires.getTime() - Date.now();
     if (leftMs > WARNING_MS) continue;

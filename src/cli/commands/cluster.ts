@@ -108,19 +108,16 @@ async function showMembers(session: Session): Promise<void> {
       return [row, heldBy(), view.members.get(row.server)?.build?.name ?? null];
     });
   }
-  if (output.json) {
-    for (const [row, held, build] of rows) {
-      await output.result({ ...row, ...held, build, ...markOf(isLastKnown) }, '');
-    }
-    return;
-  }
   const cells = rows.map(([row, { records, ...sizes }, build]) => [
     ...Object.values(row).map(String),
     String(records ?? '-'),
     ...Object.values(sizes).map((bytes) => (bytes === null ? '-' : size(bytes))),
     build ?? '-',
   ]);
-  await output.result({}, output.table([...MEMBER_HEAD, ...HELD_HEAD, 'BUILD'], cells, WIDE_ONLY));
+  await output.list(
+    rows.map(([row, held, build]) => ({ ...row, ...held, build, ...markOf(isLastKnown) })),
+    output.table([...MEMBER_HEAD, ...HELD_HEAD, 'BUILD'], cells, WIDE_ONLY),
+  );
 }
 
 /** Notes that the view leader does not confirm the view. Returns the result of `silentIn`. */

@@ -27,33 +27,17 @@ async function listLeaders(session: Session): Promise<void> {
   // The servers of a machine know its name.
   const status = role === 'active' ? await surroundings.status(target).catch(() => null) : null;
   const nameOf = machinesOf({ members: status?.members ?? [], leaders });
-  if (output.json) {
-    for (const one of leaders) {
-      await output.result(
-        { ...leaderFields(one), machine: nameOf(one.machine), store: storeFields(store) },
-        '',
-      );
-    }
-    return;
-  }
-  const cells = leaders.map((one) => {
-    const { address, state, since, id, build } = leaderFields(one);
-    const silent = `${(one.silentMs / 1000).toFixed(1)} s`;
-    return [
-      address,
-      one.role,
-      state,
-      silent,
-      since ?? '-',
-      id,
-      one.zone,
-      nameOf(one.machine),
-      build ?? '-',
-    ];
+  const rows = leaders.map((one) => {
+    return { ...leaderFields(one), machine: nameOf(one.machine), store: storeFields(store) };
+  });
+  const cells = rows.map(({ address, state, since, id, zone, machine, build }, at) => {
+    const { role: own, silentMs } = leaders[at]!;
+    const silent = `${(silentMs / 1000).toFixed(1)} s`;
+    return [address, own, state, silent, since ?? '-', id, zone, machine, build ?? '-'];
   });
   const head = ['ADDRESS', 'ROLE', 'STATE', 'SILENT', 'SINCE', 'ID', 'ZONE', 'MACHINE', 'BUILD'];
   const text = output.table(head, cells, ['ID', 'ZONE', 'MACHINE']);
-  await output.result({}, `${text}\n\nstore  ${storeLine(store)}`);
+  await output.list(rows, `${text}\n\nstore  ${storeLine(store)}`);
 }
 
 interface LeaderFields {

@@ -204,10 +204,6 @@ async function compare(session: Session, servers: number | undefined): Promise<v
   const up = Array.from(members.values()).filter(({ state }) => state === MemberState.Up);
   const rows = comparePolicies(servers ?? Math.max(2, up.length), parameters);
   const { output } = session;
-  if (output.json) {
-    for (const row of rows) await output.result(comparisonFields(row), '');
-    return;
-  }
   const cells = rows.map((row) => [
     row.policy,
     String(row.servers),
@@ -217,8 +213,8 @@ async function compare(session: Session, servers: number | undefined): Promise<v
     movement(row.leave, output.wide),
   ]);
   const head = ['POLICY', 'SERVERS', 'REPLICAS', 'PRIMARIES', '+1 SERVER MOVES', '-1 MOVES'];
-  await output.result(
-    {},
+  await output.list(
+    rows.map(comparisonFields),
     'load of the fullest server divided by the mean; ' +
       `replicas moved when a server joins or leaves\n${output.table(head, cells)}`,
   );

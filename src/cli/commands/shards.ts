@@ -60,10 +60,6 @@ async function list(session: Session): Promise<void> {
   const client = await session.connect();
   const all = await client.admin.shards.list();
   const { output } = session;
-  if (output.json) {
-    for (const one of all) await output.result(fieldsOf(one), '');
-    return;
-  }
   const cells = all.map((one) => [
     String(one.shard),
     count(one.members.length),
@@ -71,7 +67,8 @@ async function list(session: Session): Promise<void> {
     countText(one.records, one.uncounted),
     one.members.map(({ ordinal }) => ordinal).join(' '),
   ]);
-  await output.result({}, output.table(['SHARD', 'SERVERS', 'IN SYNC', 'KEYS', 'MEMBERS'], cells));
+  const head = ['SHARD', 'SERVERS', 'IN SYNC', 'KEYS', 'MEMBERS'];
+  await output.list(all.map(fieldsOf), output.table(head, cells));
 }
 
 async function members(session: Session, shard: number): Promise<void> {

@@ -210,14 +210,11 @@ async function list(session: Session): Promise<void> {
   const client = await session.connect();
   const { output } = session;
   const users = (await client.admin.users.list()).map(fieldsOf);
-  if (output.json) for (const user of users) await output.result(user, '');
-  else {
-    const rows = users.map((user) => {
-      return [user.name, user.kind, grantsText(user), user.expires ?? '-', user.bound ?? '-'];
-    });
-    const head = ['NAME', 'KIND', 'GRANTS', 'EXPIRES', 'BOUND'];
-    await output.result({}, output.table(head, rows, ['EXPIRES']));
-  }
+  const rows = users.map((user) => {
+    return [user.name, user.kind, grantsText(user), user.expires ?? '-', user.bound ?? '-'];
+  });
+  const head = ['NAME', 'KIND', 'GRANTS', 'EXPIRES', 'BOUND'];
+  await output.list(users, output.table(head, rows, ['EXPIRES']));
 }
 
 async function listTokens(session: Session): Promise<void> {
@@ -226,11 +223,8 @@ async function listTokens(session: Session): Promise<void> {
   const tokens = (await client.admin.users.list()).flatMap(({ name, tokens: own }) =>
     own.map(({ id, expiresMs }) => ({ name, id, expires: expiryOf(expiresMs) })),
   );
-  if (output.json) for (const token of tokens) await output.result(token, '');
-  else {
-    const rows = tokens.map(({ name, id, expires }) => [name, id, expires ?? '-']);
-    await output.result({}, output.table(['NAME', 'ID', 'EXPIRES'], rows));
-  }
+  const rows = tokens.map(({ name, id, expires }) => [name, id, expires ?? '-']);
+  await output.list(tokens, output.table(['NAME', 'ID', 'EXPIRES'], rows));
 }
 
 function expiryOf(expiresMs: number): string | null {
