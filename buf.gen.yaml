@@ -13,3 +13,4 @@ plugins:
       - unrecognizedEnum=false
       - outputJsonMethods=false
       - useExactTypes=false
+      - useReadonlyTypes=true

@@ -15,7 +15,6 @@ import {
 } from '../core/view/view.js';
 import { plural } from '../runtime/units.js';
 import { problemToWire } from '../wire/convert-report.js';
-import { memberToWire } from '../wire/convert-view.js';
 import type { Facts, GetStatusResponse, MemberStatus, Problem } from '../wire/gen/kvs/v1/leader.js';
 import type { ClusterProblem, ReportedFacts } from './api/admin.js';
 import type { Trial } from './trial.js';
@@ -79,7 +78,7 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     backupMs: parameters.backupMs ?? 0,
     members: Array.from(view.members.values(), (member) => ({
       ...unknown,
-      member: memberToWire(member),
+      member,
       buckets: rows.filter(({ replicas }) => replicas.includes(member.ordinal)).length,
       primaries: rows.filter(({ replicas }) => replicas[0] === member.ordinal).length,
       isUnreachable: false,

@@ -2,10 +2,6 @@ import { performance } from 'node:perf_hooks';
 
 import type { LeaderReply, LeaderStatus, ViewLeader } from '../core/view-leader/view-leader.js';
 import type { Election } from '../core/election/election.js';
-import type {
-  SettingsAnswer,
-  SettingsChange,
-} from '../core/view-leader/commands/cluster-settings.js';
 import { TOGETHER_MS } from '../core/view-leader/failures/deaths.js';
 import type { Ordinal } from '../core/common/ids.js';
 import type { Usage } from '../core/common/shares.js';
@@ -15,17 +11,10 @@ import type {
   NamespaceAnswer,
   NamespaceCommands,
 } from '../core/view-leader/commands/namespace-commands.js';
-import type {
-  Changing,
-  Draining,
-  Steered,
-  Steering,
-} from '../core/view-leader/commands/operator-commands.js';
 import { RecentEpochs } from '../core/view-leader/recent-epochs.js';
 import { cannot, type OperatorRefusal, unchanged } from '../core/view-leader/operator-refusal.js';
 import type { RegisterAnswer, Registrant } from '../core/view-leader/registration.js';
 import type { Removal, Resumption } from '../core/view-leader/commands/server-removal.js';
-import type { ShardAnswer, ShardCommands } from '../core/view-leader/commands/shard-commands.js';
 import type { Finalized, LeaderBuild } from '../core/view-leader/commands/upgrade.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/commands/user-commands.js';
 import { problemText } from '../core/reports/problem-texts.js';
@@ -173,44 +162,20 @@ export class LeaderDriver {
       this.host.tick();
       return operator.remove(id, acceptLoss, dryRun);
     };
-    return dryRun ? remove() : this.changed(remove);
+    return dryRun ? remove() : this.execute(remove);
   }
 
   /** Like `remove`, for servers with outdated copies or kept writes. */
   async resume(ids: readonly string[], acceptLoss: boolean): Promise<Resumption> {
-    return this.changed(() => {
+    return this.execute(() => {
       this.host.tick();
       return this.machine.operator.resume(ids, acceptLoss);
     });
   }
 
-  async changeSettings(wanted: SettingsChange, dryRun: boolean): Promise<SettingsAnswer> {
-    const { clusterSettings } = this.machine;
-    if (dryRun) return clusterSettings.change(wanted, true);
-    return this.changed(() => clusterSettings.change(wanted, false));
-  }
-
   /** Activates the newest protocol version. `leaders` returns all view leaders, this one too. */
   async finalizeUpgrade(leaders: () => readonly LeaderBuild[]): Promise<Finalized> {
-    return this.changed(() => this.machine.upgrade.finalize(leaders()));
-  }
-
-  /** Starts to move all data off a server, or with `undo` stops that. */
-  async drain(id: string, undo: boolean): Promise<Draining> {
-    return this.changed(() => this.machine.operator.drain(id, undo));
-  }
-
-  /** Starts to move data so that the servers with these ids, and no others, hold it. */
-  async change(ids: readonly string[]): Promise<Changing> {
-    return this.changed(() => this.machine.operator.change(ids));
-  }
-
-  async steer(steering: Steering): Promise<Steered> {
-    return this.changed(() => this.machine.operator.steer(steering));
-  }
-
-  async shards(change: (shards: ShardCommands) => ShardAnswer): Promise<ShardAnswer> {
-    return this.changed(() => change(this.machine.shards));
+    return this.execute(() => this.machine.upgrade.finalize(leaders()));
   }
 
   /** Changes the namespaces. `grows` is true if the change makes the view larger. */
@@ -219,7 +184,7 @@ export class LeaderDriver {
     grows = false,
   ): Promise<NamespaceAnswer> {
     if (grows && this.host.isStoreFull) return STORE_FULL;
-    return this.changed(() => change(this.machine.namespaces));
+    return this.execute(() => change(this.machine.namespaces));
   }
 
   /**
@@ -358,7 +323,7 @@ export class LeaderDriver {
    * that a view leader that is deposed or cut off from the store refuses before anything has
    * changed.
    */
-  private async changed<T>(change: () => T): Promise<T | OperatorRefusal> {
+  async execute<T>(change: () => T): Promise<T | OperatorRefusal> {
     let outcome: Promise<T | OperatorRefusal> | undefined;
     const carryOut = (): Promise<T | OperatorRefusal> => (outcome ??= this.durably(change()));
     this.admitted.add(carryOut);

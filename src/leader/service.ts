@@ -1,5 +1,6 @@
 import type { EventEmitter } from 'node:events';
 
+import type { SettingsAnswer } from '../core/view-leader/commands/cluster-settings.js';
 import { checkAdvertised } from '../transport/address.js';
 import { refusalOf } from '../transport/checked.js';
 import {
@@ -55,11 +56,11 @@ import type { LeaderDriver } from './driver.js';
 import type { RecoveryGate } from './recovery-gate.js';
 import { ALONE, type Roles } from './roles.js';
 import { removeWhenKnown } from './removal.js';
-import { answerPreview, shardService } from './shard-service.js';
+import { shardService } from './shard-service.js';
 import { statusFor, statusToWire } from './status.js';
 import { userService } from './user-service.js';
 import { encodeShown, shownToWire, VIEW_WATCHES } from './watches.js';
-import type { WhenReady } from './when-ready.js';
+import { type Answer, type WhenReady, withPreview } from './when-ready.js';
 
 /** The view leader's gRPC service. */
 export function leaderService(
@@ -87,7 +88,11 @@ export function leaderService(
   };
   const whenReady: WhenReady = (handle) => (call, done) => {
     const driver = ready(done);
-    return driver === null ? undefined : handle(driver, call, done);
+    if (driver === null) return undefined;
+    const answer = handle(driver, call);
+    return answer instanceof Promise
+      ? answer.then((one) => finish(one, done))
+      : finish(answer, done);
   };
   return {
     ...shardService(whenReady),
@@ -148,136 +153,88 @@ export function leaderService(
       if (!isOpen) unsubscribe();
     },
     removeServer: whenReady(remove),
-    resumeServers: whenReady(async (driver, { request }, done) => {
+    resumeServers: whenReady(async (driver, { request }) => {
       const answer = await driver.resume(request.ids, request.acceptDataLoss);
-      if (!answer.ok) return done(commandError(answer));
+      if (!answer.ok) return answer;
       const { lost: bucketsLost, older, discarded: bucketsDiscarded } = answer;
-      done(null, { epoch: driver.view.epoch, bucketsLost, older: [...older], bucketsDiscarded });
+      return { epoch: driver.view.epoch, bucketsLost, older, bucketsDiscarded };
     }),
-    changeSettings: whenReady(async (driver, { request }, done) => {
-      const { dryRun, ...given } = request;
-      const answer = await driver.changeSettings(given, dryRun);
-      if (!answer.ok) {
-        done(commandError(answer));
-        return;
-      }
-      const told = { epoch: driver.view.epoch, effects: [...answer.effects] };
-      if (!dryRun) {
-        done(null, { ...told, preview: undefined });
-        return;
-      }
-      answerPreview(driver.machine.clusterSettings.preview(given), done, (preview) => ({
-        ...told,
-        preview,
-      }));
+    changeSettings: whenReady(async (driver, { request: { dryRun, ...given } }) => {
+      const { clusterSettings } = driver.machine;
+      const change = (): SettingsAnswer => clusterSettings.change(given, dryRun);
+      const answer = dryRun ? change() : await driver.execute(change);
+      if (!answer.ok) return answer;
+      const told = { epoch: driver.view.epoch, effects: answer.effects, preview: undefined };
+      return dryRun ? withPreview(told, clusterSettings.preview(given)) : told;
     }),
-    finalizeUpgrade: whenReady(async (driver, _call, done) => {
+    finalizeUpgrade: whenReady(async (driver) => {
       const answer = await driver.finalizeUpgrade(() => roles.list().leaders);
+      if (!answer.ok) return answer;
       const { view } = driver;
-      if (!answer.ok) done(commandError(answer));
-      else
-        done(null, {
-          epoch: view.epoch,
-          protocol: protocolOf(view),
-          formerProtocol: answer.former,
-        });
+      return { epoch: view.epoch, protocol: protocolOf(view), formerProtocol: answer.former };
     }),
-    changeView: whenReady(async (driver, { request }, done) => {
-      const { servers, dryRun } = request;
+    changeView: whenReady(async (driver, { request: { servers, dryRun } }) => {
+      const { operator } = driver.machine;
       if (dryRun) {
-        answerPreview(
-          driver.machine.operator.preview({ added: 0, without: [], only: servers }),
-          done,
-          (preview) => ({ epoch: driver.view.epoch, replicas: 0, preview }),
-        );
-        return;
+        const preview = operator.preview({ added: 0, without: [], only: servers });
+        return withPreview({ epoch: driver.view.epoch, replicas: 0 }, preview);
       }
-      const answer = await driver.change(servers);
-      if (!answer.ok) done(commandError(answer));
-      else done(null, { epoch: driver.view.epoch, replicas: answer.replicas, preview: undefined });
+      const answer = await driver.execute(() => operator.change(servers));
+      if (!answer.ok) return answer;
+      return { epoch: driver.view.epoch, replicas: answer.replicas, preview: undefined };
     }),
-    drainServer: whenReady(async (driver, { request }, done) => {
-      const answer = await driver.drain(request.id, request.undo);
-      if (!answer.ok) done(commandError(answer));
-      else done(null, { epoch: driver.view.epoch, buckets: answer.buckets });
+    drainServer: whenReady(async (driver, { request: { id, undo } }) => {
+      const answer = await driver.execute(() => driver.machine.operator.drain(id, undo));
+      return answer.ok ? { epoch: driver.view.epoch, buckets: answer.buckets } : answer;
     }),
-    deleteNamespace: whenReady(async (driver, { request }, done) => {
+    deleteNamespace: whenReady(async (driver, { request }) => {
       const answer = await driver.namespaces((all) => all.delete(request.name));
-      if (answer.ok) done(null, { epoch: driver.view.epoch });
-      else done(commandError(answer));
+      return answer.ok ? { epoch: driver.view.epoch } : answer;
     }),
-    createNamespace: whenReady(async (driver, { request }, done) => {
-      const { name, mode, ttlMs, replicas, history, previous, maxBytes } = request;
+    createNamespace: whenReady(async (driver, { request }) => {
+      const { name, mode, ttlMs, replicas, history = null, previous, maxBytes } = request;
       const answer = await driver.namespaces(
         (all) =>
-          all.create(
-            name,
-            mode as number as Mode,
-            ttlMs,
-            replicas,
-            history ?? null,
-            previous,
-            maxBytes,
-          ),
+          all.create(name, mode as number as Mode, ttlMs, replicas, history, previous, maxBytes),
         true,
       );
-      if (answer.ok) {
-        const { namespace } = answer;
-        const told = { ...namespace, mode: namespace.mode as number };
-        done(null, { epoch: driver.view.epoch, namespace: told });
-      } else done(commandError(answer));
+      if (!answer.ok) return answer;
+      const namespace = { ...answer.namespace, mode: answer.namespace.mode as number };
+      return { epoch: driver.view.epoch, namespace };
     }),
-    changeNamespace: whenReady(async (driver, { request }, done) => {
+    changeNamespace: whenReady(async (driver, { request }) => {
       const { name, maxBytes } = request;
       const answer =
         maxBytes === undefined
           ? unchanged('INVALID', 'the request to change a quota has no max_bytes')
           : await driver.namespaces((all) => all.setQuota(name, maxBytes));
-      if (answer.ok) done(null, { epoch: driver.view.epoch });
-      else done(commandError(answer));
+      return answer.ok ? { epoch: driver.view.epoch } : answer;
     }),
-    steerRebalance: whenReady(async (driver, { request }, done) => {
-      const { paused, cancel } = request;
-      const steered = await driver.steer({
-        cancel,
-        ...(paused !== undefined && { paused }),
-      });
-      if (!steered.ok) {
-        done(commandError(steered));
-        return;
-      }
+    steerRebalance: whenReady(async (driver, { request: { paused, cancel } }) => {
+      const steering = { cancel, ...(paused !== undefined && { paused }) };
+      const answer = await driver.execute(() => driver.machine.operator.steer(steering));
       const { epoch, parameters } = driver.view;
-      done(null, { epoch, paused: parameters.rebalancePaused });
+      return answer.ok ? { epoch, paused: parameters.rebalancePaused } : answer;
     }),
-    previewPlacement: whenReady((driver, call, done) => {
-      const { added, without } = call.request;
-      answerPreview(
-        driver.machine.operator.preview({ added, without, only: null }),
-        done,
-        (preview) => preview,
-      );
+    previewPlacement: whenReady((driver, { request: { added, without } }) => {
+      const answer = driver.machine.operator.preview({ added, without, only: null });
+      return answer.ok ? answer.preview : answer;
     }),
-    listEpochs: whenReady((driver, call, done) => {
+    listEpochs: whenReady((driver, call) => {
       const { view } = driver;
       const isHidden = !seesAll(view.users, ownerOf(senderOf(call)));
       const epochs = driver.epochs.between(call.request.after, view.epoch).map((one) => {
         if (isHidden) return { ...one, reason: HIDDEN_REASON, events: [] };
         return { ...one, events: one.events.map(factsToWire) };
       });
-      done(null, { epochs });
+      return { epochs };
     }),
-    getStatus: whenReady((driver, call, done) => {
+    getStatus: whenReady((driver, call) => {
+      const { machine, epochs } = driver;
       const list = roles.list();
-      const upgrade = driver.machine.upgrade.status(list.leaders);
-      const whole = {
-        ...statusToWire(
-          driver.status(),
-          { view: driver.machine.view, epochs: driver.epochs },
-          list,
-        ),
-        upgrade,
-      };
-      done(null, statusFor(whole, driver.view, ownerOf(senderOf(call))));
+      const upgrade = machine.upgrade.status(list.leaders);
+      const status = statusToWire(driver.status(), { view: machine.view, epochs }, list);
+      return statusFor({ ...status, upgrade }, driver.view, ownerOf(senderOf(call)));
     }),
   };
 }
@@ -288,38 +245,23 @@ function endWithTenure(call: EventEmitter, driver: LeaderDriver): void {
   for (const event of ['cancelled', 'close', 'error', 'end']) call.on(event, forget);
 }
 
+function finish<Response extends object>(answer: Answer<Response>, done: Done<Response>): void {
+  if ('ok' in answer) done(commandError(answer));
+  else done(null, answer);
+}
+
 async function remove(
   driver: LeaderDriver,
   call: ServerCall<RemoveServerRequest>,
-  done: Done<RemoveServerResponse>,
-): Promise<void> {
+): Promise<Answer<RemoveServerResponse>> {
   const { id, dryRun } = call.request;
   const removal = await removeWhenKnown(driver, call);
-  if (!removal.ok) {
-    done(commandError(removal));
-    return;
-  }
+  if (!removal.ok) return removal;
   const { buckets, lost: bucketsLost, older, mayHaveCausalWrites = false } = removal;
-  const { epoch } = driver.view;
-  const answer = {
-    epoch,
-    buckets,
-    bucketsLost,
-    mayHaveCausalWrites,
-    older: [...older],
-  };
-  if (!dryRun) {
-    done(null, { ...answer, preview: undefined });
-    return;
-  }
-  answerPreview(
-    driver.machine.operator.preview({ added: 0, without: [id], only: null }),
-    done,
-    (preview) => ({
-      ...answer,
-      preview,
-    }),
-  );
+  const answer = { epoch: driver.view.epoch, buckets, bucketsLost, mayHaveCausalWrites, older };
+  if (!dryRun) return { ...answer, preview: undefined };
+  const preview = driver.machine.operator.preview({ added: 0, without: [id], only: null });
+  return withPreview(answer, preview);
 }
 
 async function register(

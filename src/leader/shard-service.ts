@@ -1,21 +1,14 @@
+import { cannot } from '../core/view-leader/operator-refusal.js';
 import { shardOfBucket } from '../core/view/copies.js';
 import { MemberState, type View } from '../core/view/view.js';
 import type { MemberStatus } from '../core/view-leader/status/status.js';
 import type { ViewLeader } from '../core/view-leader/view-leader.js';
-import type { PreviewAnswer } from '../core/view-leader/rebalance/preview.js';
 import { shardMembers } from '../core/view-leader/rebalance/shard-assignment.js';
 import type { ShardAnswer, ShardCommands } from '../core/view-leader/commands/shard-commands.js';
-import { preconditionError } from '../transport/grpc-errors.js';
-import type { Done, Handlers } from '../transport/grpc/handlers.js';
-import { memberToWire } from '../wire/convert-view.js';
-import type {
-  LeaderServiceService,
-  ListShardsResponse,
-  PreviewPlacementResponse,
-} from '../wire/gen/kvs/v1/leader.js';
-import { commandError } from './command-error.js';
+import type { Handlers } from '../transport/grpc/handlers.js';
+import type { LeaderServiceService, ListShardsResponse } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderDriver } from './driver.js';
-import type { WhenReady } from './when-ready.js';
+import { type Answer, type WhenReady, withPreview } from './when-ready.js';
 
 /** The shard operations of the view leader's service. */
 export function shardService(
@@ -25,49 +18,23 @@ export function shardService(
   'listShards' | 'addShardMember' | 'reshard' | 'removeShard'
 > {
   return {
-    listShards: whenReady((driver, _call, done) => {
+    listShards: whenReady((driver) => {
       const { policy } = driver.view.parameters;
       if (policy === 'shards')
-        done(null, shardsOf(driver.view, driver.status().members, driver.machine));
-      else
-        done(
-          preconditionError('NO_SHARDS', `the placement policy is ${policy}, which has no shards`),
-        );
+        return shardsOf(driver.view, driver.status().members, driver.machine);
+      return cannot('NO_SHARDS', `the placement policy is ${policy}, which has no shards`);
     }),
-    addShardMember: whenReady((driver, call, done) => {
-      const { shard, id } = call.request;
-      return change(driver, done, (shards) => shards.addMember(shard, id));
+    addShardMember: whenReady((driver, { request: { shard, id } }) =>
+      change(driver, (shards) => shards.addMember(shard, id)),
+    ),
+    reshard: whenReady(async (driver, { request: { shards: count, dryRun } }) => {
+      if (!dryRun) return change(driver, (shards) => shards.reshard(count));
+      return withPreview({ epoch: driver.view.epoch }, driver.machine.shards.preview(count));
     }),
-    reshard: whenReady((driver, call, done) => {
-      const { shards: count, dryRun } = call.request;
-      if (!dryRun) {
-        return change(driver, done, (shards) => shards.reshard(count));
-      }
-      answerPreview(driver.machine.shards.preview(count), done, (preview) => ({
-        epoch: driver.view.epoch,
-        preview,
-      }));
-      return undefined;
-    }),
-    removeShard: whenReady((driver, call, done) => {
-      const { shard } = call.request;
-      return change(driver, done, (shards) => shards.remove(shard));
-    }),
+    removeShard: whenReady((driver, { request }) =>
+      change(driver, (shards) => shards.remove(request.shard)),
+    ),
   };
-}
-
-/** Answers with a preview, or with the reason why there is none. */
-export function answerPreview<Response>(
-  answer: PreviewAnswer,
-  done: Done<Response>,
-  responseWith: (preview: PreviewPlacementResponse) => Response,
-): void {
-  if (!answer.ok) {
-    done(preconditionError(answer.code, answer.message));
-    return;
-  }
-  const { moves, loads, ...rest } = answer.preview;
-  done(null, responseWith({ moves: [...moves], loads: [...loads], ...rest }));
 }
 
 export function shardsOf(
@@ -85,11 +52,10 @@ export function shardsOf(
     const members = list.map((member) => {
       const { ordinal, id, address } = member;
       const { isSilent = true, records = 0, buckets = 0 } = held.get(ordinal) ?? {};
-      const seen = isSilent ? { ...member, state: MemberState.Down } : member;
+      const state = isSilent ? MemberState.Down : member.state;
       const hasAll = own.every(({ replicas }) => replicas.includes(ordinal));
-      const isUp = seen.state === MemberState.Up;
+      const isUp = state === MemberState.Up;
       const isInSync = isUp && hasAll && buckets === own.length;
-      const { state } = memberToWire(seen);
       return { ordinal, id, address, state, records: isUp ? records : 0, isInSync };
     });
     const records = counts.reduce((sum, count) => sum + count, 0);
@@ -100,10 +66,8 @@ export function shardsOf(
 
 async function change(
   driver: LeaderDriver,
-  done: Done<{ epoch: number; preview: undefined }>,
   command: (shards: ShardCommands) => ShardAnswer,
-): Promise<void> {
-  const answer = await driver.shards(command);
-  if (answer.ok) done(null, { epoch: driver.view.epoch, preview: undefined });
-  else done(commandError(answer));
+): Promise<Answer<{ epoch: number; preview: undefined }>> {
+  const answer = await driver.execute(() => command(driver.machine.shards));
+  return answer.ok ? { epoch: driver.view.epoch, preview: undefined } : answer;
 }

@@ -6,7 +6,6 @@ import { HIDDEN_REASON, withoutLaunch } from '../core/view/visibility.js';
 import type { RecentEpochs } from '../core/view-leader/recent-epochs.js';
 import type { LeaderStatus } from '../core/view-leader/view-leader.js';
 import { factsToWire, problemToWire } from '../wire/convert-report.js';
-import { memberToWire } from '../wire/convert-view.js';
 import { GetStatusResponse, type Problem } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderList } from './roles.js';
 
@@ -22,13 +21,7 @@ export function statusToWire(
   return {
     ...status,
     members: status.members.map((row) => {
-      const drainWaitsFor = problemText(row.drainWaitsFor);
-      return {
-        ...row,
-        member: memberToWire(row.member),
-        disk: row.disk ?? undefined,
-        drainWaitsFor,
-      };
+      return { ...row, disk: row.disk ?? undefined, drainWaitsFor: problemText(row.drainWaitsFor) };
     }),
     viewChange: {
       ...status.viewChange,
@@ -39,12 +32,9 @@ export function statusToWire(
     warnings: problems.map(sentenceOf),
     events: epochs.eventsOf(status.epoch).map(factsToWire),
     brake: problemText(status.problems.find(({ kind }) => kind === 'mass-failure') ?? null),
-    copies: [...status.copies],
     risk: problemText(status.risk) || undefined,
     leaders: roles.leaders,
     store: roles.store,
-    namespaces: [...status.namespaces],
-    poolReplicas: [...status.poolReplicas],
   };
 }
 

@@ -12,7 +12,6 @@ import type {
   LeaderServiceService,
   UserAccess,
 } from '../wire/gen/kvs/v1/leader.js';
-import { commandError } from './command-error.js';
 import type { WhenReady } from './when-ready.js';
 
 const VERSIONS_AHEAD = unchanged(
@@ -41,11 +40,10 @@ export function userService(
     command: (request: Request, users: UserCommands, settings: ClusterSettings) => UserAnswer,
     grows: (request: Request) => boolean = () => false,
   ) =>
-    whenReady<Request, { epoch: number }>(async (driver, { request }, done) => {
+    whenReady<Request, { epoch: number }>(async (driver, { request }) => {
       const { clusterSettings: settings } = driver.machine;
       const answer = await driver.users((all) => command(request, all, settings), grows(request));
-      if (answer.ok) done(null, { epoch: driver.view.epoch });
-      else done(commandError(answer));
+      return answer.ok ? { epoch: driver.view.epoch } : answer;
     });
   return {
     grantAccess: change(
@@ -82,9 +80,9 @@ export function userService(
       settings.recordBackup(Math.max(1, Date.now() - ageMs));
       return { ok: true };
     }),
-    listUsers: whenReady((driver, _call, done) => {
+    listUsers: whenReady((driver) => {
       const { users, namespaces } = driver.view;
-      done(null, { users: Array.from(users.values(), (user) => userToWire(user, namespaces)) });
+      return { users: Array.from(users.values(), (user) => userToWire(user, namespaces)) };
     }),
   };
 }
@@ -108,10 +106,8 @@ function userToWire(user: User, namespaces: View['namespaces']): UserAccess {
     const place = `${namespace} ${prefix}`;
     const name = namespaces.get(namespace)?.name ?? '';
     const known = { namespace: name, prefix: fromBinary(prefix), read: false, write: false };
-    const scope = scopes.get(place) ?? known;
-    scopes.set(place, scope);
-    if (right === Right.Read) scope.read = true;
-    else scope.write = true;
+    const granted = right === Right.Read ? { read: true } : { write: true };
+    scopes.set(place, { ...known, ...scopes.get(place), ...granted });
   }
   return {
     name: user.name,

@@ -57,8 +57,7 @@ export function pushFromWire(message: wire.CausalPush): CausalPush {
 }
 
 export function ackToWire(message: CausalAck): wire.CausalAck {
-  const { known, former, alike } = message;
-  return { ...message, known: vectorToWire(known), former: [...former], alike: [...alike] };
+  return { ...message, known: vectorToWire(message.known) };
 }
 
 export function ackFromWire(message: wire.CausalAck): CausalAck {
@@ -81,8 +80,8 @@ export function markFromWire(mark: wire.CausalMark): CausalMark {
   return { type: 'causalMark', ...rest, underWay, starts, key: [keyLow, keyHigh] };
 }
 
-export function digestToWire({ after, end, leaves, ...rest }: CausalDigest): wire.CausalDigest {
-  return { ...rest, after: fromBinary(after), end: fromBinary(end), leaves: [...leaves] };
+export function digestToWire({ after, end, ...rest }: CausalDigest): wire.CausalDigest {
+  return { ...rest, after: fromBinary(after), end: fromBinary(end) };
 }
 
 export function digestFromWire({ after, end, ...rest }: wire.CausalDigest): CausalDigest {
@@ -103,8 +102,6 @@ export function stampsToWire(message: CausalStamps): wire.CausalStamps {
     after: fromBinary(message.after),
     end: fromBinary(message.end),
     known: vectorToWire(message.known),
-    former: [...message.former],
-    leaves: [...message.leaves],
     stamps: message.stamps.map(stampToWire),
   };
 }

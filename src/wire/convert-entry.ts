@@ -107,7 +107,7 @@ export function groupMemberFromWire(member: wire.GroupMember): GroupMember {
 function bodyToWire(body: TransactionBody): wire.TransactionBody {
   return {
     coordinatorBucket: body.coordinatorBucket,
-    participants: [...body.participants],
+    participants: body.participants,
     writes: body.writes.map(({ key, value }) => ({
       key: fromBinary(key),
       value: asBuffer(value),
@@ -119,7 +119,7 @@ function bodyToWire(body: TransactionBody): wire.TransactionBody {
     group: body.group && {
       name: fromBinary(body.group.name),
       members: body.group.members.map(groupMemberToWire),
-      versions: [...body.group.versions],
+      versions: body.group.versions,
     },
   };
 }
@@ -175,8 +175,8 @@ export function metaToWire(meta: ReplicaMeta): wire.ReplicaMeta {
     })),
     intents: meta.intents.map(entryToWire),
     decisions: meta.decisions.map(entryToWire),
-    origins: meta.origins.map((origin) => ({ ...origin, buckets: [...origin.buckets] })),
-    terms: [...(meta.terms ?? [])],
+    origins: meta.origins,
+    terms: meta.terms ?? [],
   };
 }
 

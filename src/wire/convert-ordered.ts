@@ -349,11 +349,10 @@ function changeFromWire({ revision, versions, previous, deleted }: wire.OrderedC
 }
 
 export function answerToWire(answer: OrderedAnswer): wire.OrderedAnswer {
-  const { results, changes, leases, buckets, newest = 0, ...more } = answer;
+  const { results, changes, leases, newest = 0, ...more } = answer;
   return {
     ...more,
     newest,
-    buckets: [...buckets],
     leases: leases.map(({ lease, ttlMs, remainingMs = 0, keys = 0, held = [] }) => {
       return { lease: String(lease), ttlMs, remainingMs, keys, held: held.map(fromBinary) };
     }),

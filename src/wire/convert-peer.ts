@@ -100,8 +100,8 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   pulse: plain('pulse'),
   pulseAnswer: plain('pulseAnswer'),
   termsRequest: plain('termsRequest'),
-  termsAnswer: { ...plain('termsAnswer'), toWire: (one) => ({ ...one, terms: [...one.terms] }) },
-  learnProbe: { ...plain('learnProbe'), toWire: (one) => ({ ...one, terms: [...one.terms] }) },
+  termsAnswer: plain('termsAnswer'),
+  learnProbe: plain('learnProbe'),
   learnState: plain('learnState'),
   snapshotChunk: {
     toWire: (message) => ({ ...message, meta: metaToWire(message.meta) }),
@@ -113,13 +113,9 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   copyRequest: {
     toWire: (message) => ({
       ...message,
-      positions: [...message.positions],
       start: fromBinary(message.start),
       end: fromBinary(message.end),
-      hashes: [...message.hashes],
-      buckets: [...message.buckets],
       keys: message.keys.map(fromBinary),
-      fingerprints: [...message.fingerprints],
     }),
     fromWire: ({ start, end, keys, ...rest }) => {
       const range = { start: toBinary(start), end: toBinary(end), keys: keys.map(toBinary) };
@@ -152,22 +148,16 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
     fromWire: (message) => ({ type: 'digestReport', ...message, end: toBinary(message.end) }),
   },
   releaseRequest: {
-    toWire: ({ since, buckets }) => ({ since, buckets: [...buckets], damaged: [] }),
+    toWire: ({ since, buckets }) => ({ since, buckets, damaged: [] }),
     fromWire: ({ since, buckets }) => ({ type: 'releaseRequest', since, buckets }),
   },
-  release: {
-    ...plain('release'),
-    toWire: ({ since, buckets, damaged }) => {
-      return { since, buckets: [...buckets], damaged: [...damaged] };
-    },
-  },
-  sizeReport: { ...plain('sizeReport'), toWire: (one) => ({ ...one, sizes: [...one.sizes] }) },
+  release: plain('release'),
+  sizeReport: plain('sizeReport'),
   sizeAck: plain('sizeAck'),
   voteRequest: {
     toWire: (message) => ({
       ...message,
       group: fromBinary(message.group),
-      participants: [...message.participants],
       members: message.members.map(groupMemberToWire),
       writes: message.writes.map(writeToWire),
     }),
@@ -183,8 +173,6 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
     toWire: (vote) => ({
       ...vote,
       group: fromBinary(vote.group),
-      prepared: [...vote.prepared],
-      deleted: [...vote.deleted],
       refusals: vote.refusals.map((one) => ({ ...one, code: one.code as number })),
     }),
     fromWire: (value) => ({
@@ -196,16 +184,12 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   },
   groupProbe: ofGroup('groupProbe'),
   voteProgress: ofGroup('voteProgress'),
-  decide: {
-    ...ofGroup('decide'),
-    toWire: (one) => ({ ...one, group: fromBinary(one.group), versions: [...one.versions] }),
-  },
+  decide: ofGroup('decide'),
   decideAck: ofGroup('decideAck'),
   decisionQuery: {
     toWire: (query) => ({
       ...query,
       group: fromBinary(query.group),
-      participants: [...query.participants],
       members: query.members.map(groupMemberToWire),
     }),
     fromWire: (value) => ({

@@ -30,12 +30,11 @@ export function eventFromWire({ kind, servers, figures, names }: wire.Facts): { 
 }
 
 export function problemToWire(problem: Problem, members: Members): wire.Problem {
-  const { commands, steps, ...words } = explain(problem, members);
+  const { commands, ...words } = explain(problem, members);
   return {
     facts: factsToWire(problem),
     severity: severityOf(problem),
     remedies: commands.map((command) => ({ words: command })),
-    steps: [...steps],
     ...words,
   };
 }

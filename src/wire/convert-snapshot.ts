@@ -13,7 +13,7 @@ function committedToWire({
   transaction,
   versions,
 }: CommittedTransaction): wire.CommittedTransaction {
-  return { transaction: fromBinary(transaction), versions: [...versions] };
+  return { transaction: fromBinary(transaction), versions };
 }
 
 function committedFromWire({
@@ -39,8 +39,7 @@ export function snapshotFromWire(request: wire.SnapshotRequest): SnapshotRequest
 }
 
 export function partsToWire({ id, parts, committed }: SnapshotAnswer): wire.SnapshotAnswer {
-  const sent = parts.map((part) => ({ ...part, buckets: [...part.buckets] }));
-  return { id, parts: sent, committed: committed.map(committedToWire) };
+  return { id, parts, committed: committed.map(committedToWire) };
 }
 
 export function partsFromWire({ id, parts, committed }: wire.SnapshotAnswer): SnapshotAnswer {

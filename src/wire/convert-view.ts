@@ -2,14 +2,10 @@ import type { ViewUpdate } from '../core/protocol/messages.js';
 import { Right, type User } from '../core/view/access.js';
 import type { Launch } from '../core/view/launch.js';
 import { Mode } from '../core/view/namespace.js';
-import type { LogRow, Member, Seal, View, ViewChange, ViewDelta } from '../core/view/view.js';
+import type { LogRow, Member, View, ViewChange, ViewDelta } from '../core/view/view.js';
 import { ChangePhase, MemberState, tableOf } from '../core/view/view.js';
 import { decoded, fromBinary, required, toBinary, WireError } from './binary.js';
 import * as wire from './gen/kvs/v1/view.js';
-
-export function memberToWire({ launch, ...member }: Member): wire.Member {
-  return { ...member, ...(launch && { launch: launchToWire(launch) }) };
-}
 
 export function launchToWire(launch: Launch): wire.Launch {
   return { ...launch, options: [...launch.options] };
@@ -32,17 +28,9 @@ export function memberFromWire(member: wire.Member): Member {
   };
 }
 
-export function sealToWire(seal: Seal): wire.Seal {
-  return { ...seal, mates: [...seal.mates], empties: [...seal.empties] };
-}
-
 function rowToWire({ seal, mark, ...row }: LogRow): wire.LogRow {
-  const { buckets, replicas, target, before } = row;
-  const lists = { buckets: [...buckets], replicas: [...replicas], target: [...target] };
-  const ending = (row.ending ?? []).map((one) => {
-    return { log: one.log, buckets: [...one.buckets], target: [...one.target], mark: one.mark };
-  });
-  return { ...row, ...lists, before: [...before], ending, seal: seal && sealToWire(seal), mark };
+  const ending = (row.ending ?? []).map((one) => ({ ...one, mark: one.mark }));
+  return { ...row, ending, seal, mark };
 }
 
 function rowFromWire({ seal, mark, ...row }: wire.LogRow): LogRow {
@@ -112,10 +100,10 @@ export function viewToWire(view: View): wire.View {
   return {
     clusterId: view.clusterId,
     epoch: view.epoch,
-    parameters: { ...view.parameters },
-    members: Array.from(view.members.values(), memberToWire),
+    parameters: view.parameters,
+    members: Array.from(view.members.values()),
     logs: Array.from(view.logs.values(), rowToWire),
-    change: { ...view.change },
+    change: view.change,
     namespaces: namespacesToWire(view.namespaces),
     users: usersToWire(view.users),
     reason: view.reason,
@@ -210,12 +198,12 @@ function deltaToWire(delta: ViewDelta): wire.ViewDelta {
     clusterId,
     fromEpoch,
     toEpoch,
-    members: delta.members.map(memberToWire),
+    members: delta.members,
     logs: delta.rows.map(rowToWire),
     reason,
     atMs,
-    ...(delta.parameters === null ? {} : { parameters: { ...delta.parameters } }),
-    ...(change === null ? {} : { change: { ...change } }),
+    ...(delta.parameters === null ? {} : { parameters: delta.parameters }),
+    ...(change === null ? {} : { change }),
     ...(namespaces === null ? {} : { namespaces: { namespaces: namespacesToWire(namespaces) } }),
     ...(users === null ? {} : { users: { users: usersToWire(users) } }),
   };

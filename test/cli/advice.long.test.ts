@@ -1,4 +1,5 @@
 // Advice that needs no cluster. The other situations are in test/e2e/advice.long.test.ts.
+import type { Command } from 'commander';
 import { execFileSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
@@ -100,7 +101,7 @@ describe('the pages for operators', () => {
   function unknownIn(program: string, words: string[]): string[] {
     const flags = [...flagsOf.get(program)!];
     if (program === 'kvs-client') {
-      let command = client;
+      let command: Command = client;
       // Each option of the program itself has a value.
       for (const [at, word] of words.entries()) {
         if (flags.includes(word) || flags.includes(words[at - 1] ?? '')) continue;

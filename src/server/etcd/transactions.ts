@@ -97,7 +97,7 @@ export async function transact(
   const answer: Answer = isAlone
     ? responses[0]!.response!
     : { $case: 'responseTxn', value: { header, succeeded, responses } };
-  answer.value.header = header;
+  Object.assign(answer.value, { header });
   return lists === null ? answer.value : lists.finish(answer);
 }
 

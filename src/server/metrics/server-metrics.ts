@@ -68,7 +68,7 @@ export function activityOf(state: ServerState, request: GetActivityRequest): Get
   const watches = withKeys?.openWatches(now) ?? [];
   const unserved = driver === null ? {} : serviceOf(driver.machine, now).unserved;
   return {
-    latencyBoundsMs: [...BOUNDS_MS],
+    latencyBoundsMs: BOUNDS_MS,
     samples: driver?.monitor.samplesOf(windowMs, now) ?? [],
     slow: withKeys?.slow.list(now) ?? [],
     watches: watches.slice(0, MOST_WATCHES),

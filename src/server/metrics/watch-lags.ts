@@ -1,4 +1,4 @@
-import { Operation } from '../../core/common/operation.js';
+import { type Draft, Operation } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
 import { primaryFor } from '../../core/server/diagnosis.js';
 import type { StorageServer } from '../../core/server/storage-server.js';
@@ -122,21 +122,19 @@ export class WatchLags {
 
   /** Returns the watches by user and range, largest lag first. `open`: the open operations. */
   list(open: Iterable<Operation>, now: number): OpenWatch[] {
-    const watches = new Map<string, OpenWatch>();
-    const watchOf = (operation: Operation): OpenWatch => {
+    const watches = new Map<string, Draft<OpenWatch>>();
+    const watchOf = (operation: Operation): Draft<OpenWatch> => {
       const { identity: user, key, ordered } = operation;
       const { start = '', end = '' } = ordered !== null && 'range' in ordered ? ordered.range : {};
       const name = `${user} ${namespaceOf(key)} ${start.length} ${start}${end}`;
-      const watch = watches.get(name) ?? {
+      return watches.getOrInsertComputed(name, () => ({
         user,
         namespace: namespaceNameOf(operation, this.machine.view),
         start: fromBinary(start),
         end: fromBinary(end),
         lagMs: 0,
         waiting: 0,
-      };
-      watches.set(name, watch);
-      return watch;
+      }));
     };
     for (const operation of open) if (isForChanges(operation)) watchOf(operation).waiting += 1;
     for (const { operation } of this.recent.since(now - RECENT_MS)) watchOf(operation);

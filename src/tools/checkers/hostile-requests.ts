@@ -138,7 +138,7 @@ export class HostileRequests {
     const operation = operationToWire(plain, 0);
     if (!isDoomed && random.chance(0.4)) this.distort(operation);
     // Otherwise requests would outlast the run.
-    operation.timeoutMs = plain.timeoutMs;
+    Object.assign(operation, { timeoutMs: plain.timeoutMs });
     // The id changes, because a high `resolvedBelow` ends its use.
     const client = random.chance(0.03) ? '' : `hostile ${sequence >> 4}`.padEnd(16);
     const resolvedBelow = random.chance(0.01)

@@ -92,7 +92,7 @@ export class LocalCluster extends ProcessCluster {
   }
 
   /** Returns the epochs that the active view leader remembers, the oldest first. */
-  async epochs(): Promise<EpochSummary[]> {
+  async epochs(): Promise<readonly EpochSummary[]> {
     return (await this.ask((commands) => commands.listEpochs(0))).epochs;
   }
 

@@ -19,6 +19,7 @@ import { type EmbeddedClient, open } from '../../../src/embedded/index.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { BlockWriter } from '../../../src/wire/backup-blocks.js';
 import type { BackupBlock } from '../../../src/wire/gen/kvs/v1/backup.js';
+import type { User } from '../../../src/wire/gen/kvs/v1/view.js';
 import { kvsClient } from '../../cli/support.js';
 
 jest.setTimeout(180_000);
@@ -92,7 +93,7 @@ async function outside(): Promise<unknown> {
 }
 
 function plantUsers({ header }: BackupBlock): void {
-  const { users = [] } = header?.view ?? {};
+  const users = (header?.view?.users ?? []) as User[];
   for (const name of ['root', 'monitor', 'bob']) {
     const tokens = [{ hash: randomBytes(32), expiresMs: 0 }];
     users.push({ ...users[0]!, name, admin: true, tokens, bound: 'shop' });

@@ -36,15 +36,15 @@ export async function list(
   first: DeepPartial<RangeRequest>,
   keys: number,
 ): Promise<void> {
-  const request = RangeRequest.create(first);
+  let request = RangeRequest.create(first);
   let left = keys;
   for (;;) {
     const { header, kvs, more, count } = await client.call(KVService.range, request);
     if (count !== left) throw new Error(`a page has the count ${count} instead of ${left}`);
     left -= kvs.length;
     if (!more) break;
-    request.revision ||= header!.revision;
-    request.key = Buffer.concat([kvs.at(-1)!.key, Buffer.of(0)]);
+    const key = Buffer.concat([kvs.at(-1)!.key, Buffer.of(0)]);
+    request = { ...request, revision: request.revision || header!.revision, key };
   }
   if (left !== 0) throw new Error(`the list has ${keys - left} of ${keys} keys`);
 }
