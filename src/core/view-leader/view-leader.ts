@@ -32,6 +32,7 @@ import {
 import { ClusterSettings } from './commands/cluster-settings.js';
 import { NamespaceCommands } from './commands/namespace-commands.js';
 import { OperatorCommands } from './commands/operator-commands.js';
+import { ServerRemoval } from './commands/server-removal.js';
 import { endDrains, limitRetired, noteAbsorbed, noteKept } from './rebalance/drains.js';
 import { ShardCommands } from './commands/shard-commands.js';
 import { Upgrade } from './commands/upgrade.js';
@@ -147,16 +148,8 @@ export class ViewLeader {
     this.clusterSettings = new ClusterSettings(draft, planner);
     this.shards = new ShardCommands(draft, planner);
     this.upgrade = new Upgrade(draft);
-    this.operator = new OperatorCommands(draft, planner, progress, {
-      plan: planner.plan,
-      settleRows: () => removal.settleRows(),
-      isLive: liveness.isLive,
-      reachesMark: (server, row) => removal.marks.reaches(server, row),
-      skipLostVersions: (buckets) => this.clusterSettings.skipLostVersions(buckets),
-      isUnreachable: (server) => liveness.reachability.lost.has(server),
-      hasJustResumed: () => liveness.detector.hasJustResumed,
-      reports,
-    });
+    const servers = new ServerRemoval(draft, liveness, removal, planner, this.clusterSettings);
+    this.operator = new OperatorCommands(draft, planner, progress, liveness, servers);
     // The previous view leader may have exited with a plan pending.
     if (recovered !== null && !view.change.cancelled) planner.planSoon(now);
   }

@@ -1,15 +1,11 @@
+import type { Liveness } from '../failures/liveness.js';
 import type { RebalanceProgress } from '../rebalance/rebalance-progress.js';
 import type { NextView } from '../next-view.js';
 import type { Planner } from '../rebalance/planner.js';
 import { type PreviewAnswer, previewOf, type Supposition } from '../rebalance/preview.js';
 import { cannot, type OperatorRefusal, unknownServer } from '../operator-refusal.js';
 import { replicasWanted } from '../../view/key-location.js';
-import {
-  type Removal,
-  type RemovalContext,
-  type Resumption,
-  ServerRemoval,
-} from './server-removal.js';
+import type { Removal, Resumption, ServerRemoval } from './server-removal.js';
 import { serversForWrites, shardMembers } from '../rebalance/shard-assignment.js';
 import {
   bucketsIn,
@@ -40,16 +36,13 @@ export interface Steering {
 
 /** Commands of an operator to the view leader. Each changes the draft of the next view. */
 export class OperatorCommands {
-  private readonly removal: ServerRemoval;
-
   constructor(
     private readonly draft: NextView,
     private readonly planner: Planner,
     private readonly progress: RebalanceProgress,
-    private readonly leader: RemovalContext,
-  ) {
-    this.removal = new ServerRemoval(draft, leader);
-  }
+    private readonly liveness: Liveness,
+    private readonly removal: ServerRemoval,
+  ) {}
 
   /** See `ServerRemoval`. */
   remove(id: string, acceptLoss: boolean, dryRun = false): Removal {
@@ -74,7 +67,7 @@ export class OperatorCommands {
     if (stageOf(member) === 'removed') return wasRemoved(member);
     const { ordinal, drained } = member;
     const others = draft.candidates().filter((other) => other.ordinal !== ordinal);
-    if (!undo && !others.some((other) => this.leader.isLive(other.ordinal))) {
+    if (!undo && !others.some((other) => this.liveness.isLive(other.ordinal))) {
       return cannot(
         'NO_SERVERS',
         `no other server is up that could take the data of server ${ordinal}`,

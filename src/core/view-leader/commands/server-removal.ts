@@ -1,13 +1,17 @@
+import type { Liveness } from '../failures/liveness.js';
+import type { ReplicaRemoval } from '../failures/replica-removal.js';
 import { mayHaveCausalWrites } from '../rebalance/drains.js';
 import { standInAdvice } from '../../reports/problem-texts.js';
 import type { NextView } from '../next-view.js';
-import type { BucketId, LogId, Ordinal } from '../../common/ids.js';
-import { type Heartbeat, type HeldCopy, isUnfinished } from '../../protocol/messages.js';
+import type { LogId, Ordinal } from '../../common/ids.js';
+import { type HeldCopy, isUnfinished } from '../../protocol/messages.js';
 import { cannot, type OperatorRefusal, unknownServer } from '../operator-refusal.js';
 import { standInsOf } from '../failures/sealed-logs.js';
 import { hasBucket } from '../../view/bucket-spans.js';
 import { groupOf } from '../../view/log-layout.js';
 import { bucketsIn, type LogRow, type Member } from '../../view/view.js';
+import type { Planner } from '../rebalance/planner.js';
+import type { ClusterSettings } from './cluster-settings.js';
 
 /** Buckets that continue from an older copy, on the server that has it. */
 export interface OlderCopies {
@@ -39,24 +43,6 @@ export interface Resumed extends Omit<Removed, 'buckets' | 'mayHaveCausalWrites'
 
 export type Resumption = Resumed | OperatorRefusal;
 
-/** What the view leader provides for removals. */
-export interface RemovalContext {
-  plan(): void;
-  settleRows(): void;
-  /** See `ClusterSettings`. */
-  skipLostVersions(buckets: ReadonlySet<BucketId>): void;
-  /** True when the server is up in the view, and sends heartbeats. */
-  isLive(server: Ordinal): boolean;
-  /** See `LogMarks.reaches`. */
-  reachesMark(server: Ordinal, row: LogRow): boolean;
-  /** True when the server sends heartbeats, and cannot be reached. */
-  isUnreachable(server: Ordinal): boolean;
-  /** True while `reports` may be from before a stall of the view leader. */
-  hasJustResumed(): boolean;
-  /** The last heartbeat of each server. */
-  readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
-}
-
 /**
  * A log whose only reliable in-sync copy is on the removed server. Any other one is on a server
  * that has not compared it with others since it started.
@@ -74,7 +60,10 @@ interface Orphan {
 export class ServerRemoval {
   constructor(
     private readonly draft: NextView,
-    private readonly leader: RemovalContext,
+    private readonly liveness: Liveness,
+    private readonly replicas: ReplicaRemoval,
+    private readonly planner: Planner,
+    private readonly settings: ClusterSettings,
   ) {}
 
   /**
@@ -84,17 +73,17 @@ export class ServerRemoval {
    * wait for writes that only it has. `dryRun`: only returns what would be lost.
    */
   remove(id: string, acceptLoss: boolean, dryRun: boolean): Removal {
-    const { draft, leader } = this;
+    const { draft, liveness } = this;
     const member = draft.memberById(id);
     if (member === undefined) return unknownServer(id);
     const { ordinal } = member;
-    if (!dryRun && leader.isLive(ordinal)) {
+    if (!dryRun && liveness.isLive(ordinal)) {
       const hint = `stop it first, or move its data away: \`kvs-client server drain ${ordinal}\``;
       return cannot('SERVER_IS_UP', `server ${ordinal} is up; ${hint}`);
     }
     const live = draft
       .members()
-      .filter((other) => other !== member && leader.isLive(other.ordinal));
+      .filter((other) => other !== member && liveness.isLive(other.ordinal));
     if (live.length === 0) {
       return cannot(
         'NO_SERVERS',
@@ -130,7 +119,7 @@ export class ServerRemoval {
     };
     if (dryRun) return removed;
     if (orphans.length > 0 && !acceptLoss) {
-      const advice = standInAdvice(standInsOf(only, (one) => leader.isLive(one)));
+      const advice = standInAdvice(standInsOf(only, (one) => liveness.isLive(one)));
       return cannot(
         'DATA_LOSS',
         `server ${ordinal} has the only in-sync copy of ${bucketsIn(only)} buckets of ` +
@@ -150,23 +139,23 @@ export class ServerRemoval {
    * replicas lack them are given up. Without `acceptLoss`, the refusal describes the loss.
    */
   resume(ids: readonly string[], acceptLoss: boolean): Resumption {
-    const { draft, leader } = this;
+    const { draft, liveness } = this;
     const unknown = ids.find((id) => draft.memberById(id) === undefined);
     if (unknown !== undefined) return unknownServer(unknown);
     const named = draft.members().filter(({ id, givenUp }) => ids.includes(id) && givenUp === 0);
-    const live = draft.members().filter(({ ordinal }) => leader.isLive(ordinal));
+    const live = draft.members().filter(({ ordinal }) => liveness.isLive(ordinal));
     const isOutdated = (one: Ordinal, { log }: LogRow): boolean =>
-      leader.isLive(one) && leader.reports.get(one)?.outdated.includes(log) === true;
+      liveness.isLive(one) && liveness.reports.get(one)?.outdated.includes(log) === true;
     const stuck = draft.rows().filter((row) => {
       if (!named.some(({ ordinal }) => isOutdated(ordinal, row))) return false;
-      return row.replicas.every((one) => isOutdated(one, row) || !leader.isLive(one));
+      return row.replicas.every((one) => isOutdated(one, row) || !liveness.isLive(one));
     });
     const keepers = named.filter(({ keptBuckets }) => keptBuckets);
     if (stuck.length + keepers.length === 0) {
       const what = 'no log waits for an accepted loss on these servers, and they keep no writes';
       return cannot('NOTHING_TO_RESUME', `${what}; nothing was changed`);
     }
-    const away = stuck.flatMap(({ replicas }) => replicas.filter((one) => !leader.isLive(one)));
+    const away = stuck.flatMap(({ replicas }) => replicas.filter((one) => !liveness.isLive(one)));
     const objection = stuck.length > 0 ? this.objection(away, live, stuck, false) : null;
     if (objection !== null) return objection;
     const orphans = this.orphans(stuck, live);
@@ -178,7 +167,7 @@ export class ServerRemoval {
       const what = 'this gives up acknowledged writes; nothing was changed';
       return cannot('DATA_LOSS', `${what}; to accept that, use --accept-data-loss: ${all}`);
     }
-    leader.skipLostVersions(new Set(stuck.flatMap(({ buckets }) => buckets)));
+    this.settings.skipLostVersions(new Set(stuck.flatMap(({ buckets }) => buckets)));
     for (const member of keepers) this.discardKept(member);
     this.continueFrom(orphans);
     return { ...losses, discarded };
@@ -199,15 +188,16 @@ export class ServerRemoval {
   /** True when the only other replica is down. Its disk may come back older. */
   private isStranded(server: Ordinal, replicas: readonly Ordinal[]): boolean {
     const [other, ...more] = replicas.filter((replica) => replica !== server);
-    return other !== undefined && more.length === 0 && !this.leader.isLive(other);
+    return other !== undefined && more.length === 0 && !this.liveness.isLive(other);
   }
 
   /** True when all other replicas are outdated, or only one is left, whose disk may be old. */
   private isOnlyReliable(server: Ordinal, row: LogRow): boolean {
-    const { reports, isLive, reachesMark } = this.leader;
+    const { reports, isLive } = this.liveness;
+    const { marks } = this.replicas;
     const others = row.replicas.filter((replica) => replica !== server);
     const [other, ...more] = others;
-    if (other === undefined || others.every((one) => isLive(one) && !reachesMark(one, row)))
+    if (other === undefined || others.every((one) => isLive(one) && !marks.reaches(one, row)))
       return true;
     if (more.length > 0 || !isLive(other)) return false;
     return reports.get(other)?.hasCompared(row.log, row.epoch) !== true;
@@ -220,15 +210,15 @@ export class ServerRemoval {
     only: readonly LogRow[],
     dryRun: boolean,
   ): OperatorRefusal | null {
-    const { reports } = this.leader;
+    const { reports } = this.liveness;
     // It serves the clients that reach it until it receives the view without it (V2).
-    const running = away.find((one) => this.leader.isUnreachable(one));
+    const running = away.find((one) => this.liveness.isUnreachable(one));
     if (!dryRun && running !== undefined) {
       const what = `server ${running} cannot be reached, but it runs: it sends heartbeats`;
       return cannot('SERVER_IS_UP', `${what}; nothing was changed; stop it first`);
     }
     // Meanwhile the server may have returned and taken writes, without the view leader (V3).
-    if (this.leader.hasJustResumed()) {
+    if (this.liveness.detector.hasJustResumed) {
       const what = 'the view leader was just stalled, so it may not know which servers are running';
       return cannot('NOT_YET_KNOWN', `${what}; nothing was changed; try again in a few seconds`);
     }
@@ -255,7 +245,7 @@ export class ServerRemoval {
   private orphans(only: readonly LogRow[], live: readonly Member[]): Orphan[] {
     const copies = new Map<LogId, Map<Ordinal, HeldCopy>>();
     for (const { ordinal } of live) {
-      for (const copy of this.leader.reports.get(ordinal)?.copies ?? []) {
+      for (const copy of this.liveness.reports.get(ordinal)?.copies ?? []) {
         if (isUnfinished(copy)) continue;
         const known = copies.get(copy.log) ?? new Map<Ordinal, HeldCopy>();
         copies.set(copy.log, known.set(ordinal, copy));
@@ -293,7 +283,7 @@ export class ServerRemoval {
   }
 
   private carryOut(member: Member, held: readonly LogRow[], orphans: readonly Orphan[]): void {
-    const { draft, leader } = this;
+    const { draft } = this;
     const { ordinal } = member;
     draft.removeMember(member, { kind: 'server-removed', server: ordinal });
     for (const row of held) {
@@ -301,8 +291,8 @@ export class ServerRemoval {
       draft.setRow(row, { ...row, replicas, sets: true });
     }
     const lost = new Set(orphans.flatMap(({ row }) => row.buckets));
-    if (lost.size > 0) leader.skipLostVersions(lost);
-    leader.plan();
+    if (lost.size > 0) this.settings.skipLostVersions(lost);
+    this.planner.plan();
     this.continueFrom(orphans);
   }
 
@@ -311,17 +301,17 @@ export class ServerRemoval {
       if (!isEnding) this.draft.begin(row.log);
       this.beginAfterLoss(row.log, survivors);
     }
-    this.leader.settleRows();
+    this.replicas.settleRows();
   }
 
   private beginAfterLoss(log: LogId, survivors: Survivors | null): void {
-    const { draft, leader } = this;
+    const { draft, liveness } = this;
     const row = draft.row(log);
     if (row === undefined) return;
     const { target } = row;
     if (survivors === null) {
-      const live = target.filter((server) => leader.isLive(server));
-      const other = draft.members().find(({ ordinal }) => leader.isLive(ordinal));
+      const live = target.filter((server) => liveness.isLive(server));
+      const other = draft.members().find(({ ordinal }) => liveness.isLive(ordinal));
       const replicas = live.length > 0 || other === undefined ? live : [other.ordinal];
       const floor = Math.min(draft.parameters.minInSync, replicas.length);
       draft.setRow(row, { replicas, target, floor, sets: true }, { kind: 'data-given-up' });

@@ -43,11 +43,7 @@ export class Failover {
     private readonly rebalance: RebalanceCallbacks,
   ) {
     this.floors = new WriteFloors(draft, liveness.reachability, settings);
-    this.slow = new SlowServers(draft, {
-      isLive: liveness.isLive,
-      connectSoon: (server) => liveness.reachability.hasten(server),
-      shrunk: (row, change) => removal.shrunk(row, change),
-    });
+    this.slow = new SlowServers(draft, liveness, removal);
   }
 
   onHeartbeat(from: Ordinal, now: number): void {

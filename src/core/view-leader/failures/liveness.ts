@@ -66,6 +66,9 @@ export class Liveness {
   readonly isLive = (server: Ordinal): boolean =>
     this.draft.isUp(server) && !this.detector.isSilent(server);
 
+  /** True when the server sends heartbeats, and cannot be reached. */
+  readonly isUnreachable = (server: Ordinal): boolean => this.reachability.lost.has(server);
+
   /** True when every live server has reported this epoch or a later one. */
   isAdopted(epoch: Epoch): boolean {
     return this.draft.members().every(({ ordinal }) => {

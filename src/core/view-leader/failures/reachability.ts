@@ -3,6 +3,7 @@ import type { Problem } from '../../reports/problem.js';
 import { BrokenLinks } from './broken-links.js';
 import type { NextView } from '../next-view.js';
 import { NOBODY, type Ordinal } from '../../common/ids.js';
+import type { DetectorSettings } from './failure-detector.js';
 import type { HeartbeatDelays } from './heartbeat-delays.js';
 import {
   bucketsIn,
@@ -58,10 +59,6 @@ interface Facts {
   peersOf(server: Ordinal): Ordinal[] | undefined;
 }
 
-export interface ReachabilitySettings {
-  readonly downAfterMs: number;
-}
-
 /**
  * Finds servers that send heartbeats, but that other servers and clients cannot reach.
  *
@@ -83,7 +80,7 @@ export class Reachability {
 
   constructor(
     private readonly draft: NextView,
-    private readonly settings: ReachabilitySettings,
+    private readonly settings: DetectorSettings,
     private readonly delays: Pick<HeartbeatDelays, 'extraMs' | 'isShortOfCpu'>,
   ) {
     this.believedMs = settings.downAfterMs / 2;

@@ -2,7 +2,6 @@ import type { NextView } from '../next-view.js';
 import type { Ordinal } from '../../common/ids.js';
 import type { PaceReport } from '../../protocol/messages.js';
 import { groupOf } from '../../view/log-layout.js';
-import type { RowChange } from '../../view/replica-set-changes.js';
 import {
   isHeldBack,
   isSlow,
@@ -20,17 +19,11 @@ import {
   type Slowness,
   type View,
 } from '../../view/view.js';
+import type { Liveness } from './liveness.js';
+import type { ReplicaRemoval } from './replica-removal.js';
 
 /** One strike is forgotten in each such time after the end of a probation. */
 const FORGET_STRIKE_MS = 30_000;
-
-export interface SlowServersCallbacks {
-  isLive(server: Ordinal): boolean;
-  /** Asks for an attempt to connect to the server. */
-  connectSoon(server: Ordinal): void;
-  /** Returns the change itself if the replicas that it leaves can be trusted alone. */
-  shrunk(row: LogRow, change: RowChange): RowChange | null;
-}
 
 /** A report, its sender, and the servers that the view leader has reached since it arrived. */
 export interface Finding {
@@ -54,7 +47,8 @@ export class SlowServers {
 
   constructor(
     private readonly draft: NextView,
-    private readonly leader: SlowServersCallbacks,
+    private readonly liveness: Liveness,
+    private readonly removal: ReplicaRemoval,
   ) {}
 
   /** True when the server is up and not slow. */
@@ -81,7 +75,7 @@ export class SlowServers {
     if (report.epoch !== draft.view.epoch || !this.isWorthMarking(member, report)) return;
     const suspected = this.leftAlone(member.ordinal).find((server) => !reached.includes(server));
     if (suspected !== undefined) {
-      if (!this.held.has(suspected)) this.leader.connectSoon(suspected);
+      if (!this.held.has(suspected)) this.liveness.reachability.hasten(suspected);
       this.held.set(suspected, finding);
       return;
     }
@@ -149,8 +143,8 @@ export class SlowServers {
       // A change of one row also changes those that begin together with it.
       const row = draft.row(log)!;
       if (!row.replicas.some((server) => isSlow(draft.membership, server))) continue;
-      const change = withoutSlow(draft.membership, row, this.leastOf(row), this.leader.isLive);
-      if (change !== null && this.leader.shrunk(row, change) === change) {
+      const change = withoutSlow(draft.membership, row, this.leastOf(row), this.liveness.isLive);
+      if (change !== null && this.removal.shrunk(row, change) === change) {
         draft.setRow(row, change);
       }
     }

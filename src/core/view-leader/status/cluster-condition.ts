@@ -78,7 +78,7 @@ export class ClusterCondition {
 
   /** True when the server sends heartbeats, and cannot be reached. */
   readonly isUnreachable = (server: Ordinal): boolean =>
-    this.observed.liveness.reachability.lost.has(server);
+    this.observed.liveness.isUnreachable(server);
 
   readonly isShortOfCpu = (server: Ordinal): boolean =>
     this.observed.liveness.detector.delays.isShortOfCpu(server, this.observed.now);
