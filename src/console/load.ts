@@ -31,8 +31,7 @@ export function pointsOf(servers: readonly ServerSamples[], fromMs: number, toMs
       const [start, end] = [atMs - earlier.ageMs, atMs - later.ageMs];
       for (let ms = start - (start % POINT_MS); ms < Math.min(end, toMs); ms += POINT_MS) {
         if (ms < fromMs || start === end) continue;
-        const interval = intervals.get(ms) ?? emptyInterval();
-        intervals.set(ms, interval);
+        const interval = intervals.getOrInsertComputed(ms, emptyInterval);
         const overlapMs = Math.min(end, toMs, ms + POINT_MS) - Math.max(start, ms);
         addPart(interval, earlier, later, overlapMs / (end - start));
       }

@@ -1,4 +1,5 @@
 import type { Argument, Command } from 'commander';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import type { KvsClient } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
@@ -110,12 +111,6 @@ async function namesFor(
     }
     return keys;
   };
-  let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<string[]>((resolve) => {
-    timer = setTimeout(() => resolve([]), WAIT_MS);
-  });
   // Without the cluster there are no names, and the command itself will say why.
-  const names = await Promise.race([find().catch(() => []), late]);
-  clearTimeout(timer);
-  return names;
+  return Promise.race([find().catch(() => []), sleep(WAIT_MS, [], { ref: false })]);
 }

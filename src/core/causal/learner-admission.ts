@@ -32,8 +32,7 @@ export class LearnerAdmission {
   isReady(bucket: CausalBucket, learner: Ordinal): boolean {
     const { now } = this.host;
     const { id } = bucket;
-    const needs = this.needs.get(id) ?? new Map<Ordinal, Need>();
-    this.needs.set(id, needs);
+    const needs = this.needs.getOrInsertComputed(id, () => new Map());
     const need = needs.get(learner) ?? { known: new Map(bucket.known), toldMs: now, isTold: false };
     needs.set(learner, need);
     const known = this.gossip.knownBy(id, learner);

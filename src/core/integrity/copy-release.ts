@@ -90,9 +90,7 @@ export class CopyRelease {
       }
       const { since, awaited } = copy;
       for (const to of isDue(row) ? awaited : []) {
-        const request = requests.get(`${to} ${since}`) ?? { to, since, buckets: [] };
-        requests.set(`${to} ${since}`, request);
-        request.buckets.push(storeId);
+        requests.getOrInsert(`${to} ${since}`, { to, since, buckets: [] }).buckets.push(storeId);
       }
     }
     for (const { to, ...request } of requests.values()) {

@@ -13,9 +13,7 @@ export function groupsIn(table: PlacementTable, bucketCount: number, first: Buck
   for (let bucket = first; bucket < table.length; bucket += 1) {
     const target = table[bucket] ?? [];
     const key = `${Math.floor(bucket / bucketCount)}/${target.join()}`;
-    const group = groups.get(key);
-    if (group === undefined) groups.set(key, { buckets: [bucket], target });
-    else group.buckets.push(bucket);
+    groups.getOrInsert(key, { buckets: [], target }).buckets.push(bucket);
   }
   return Array.from(groups.values());
 }

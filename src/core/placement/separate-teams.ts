@@ -124,9 +124,7 @@ function setsIn(table: PlacementTable, replicas: number): Map<string, FormerSet>
   for (const set of table) {
     if (set.length !== replicas) continue;
     const members = set.toSorted((a, b) => a - b);
-    const known = sets.get(members.join());
-    if (known === undefined) sets.set(members.join(), { members, buckets: 1 });
-    else known.buckets += 1;
+    sets.getOrInsert(members.join(), { members, buckets: 0 }).buckets += 1;
   }
   const memberships = new Map<Ordinal, number>();
   for (const { members } of sets.values()) {

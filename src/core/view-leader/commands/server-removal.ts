@@ -247,8 +247,7 @@ export class ServerRemoval {
     for (const { ordinal } of live) {
       for (const copy of this.liveness.reports.get(ordinal)?.copies ?? []) {
         if (isUnfinished(copy)) continue;
-        const known = copies.get(copy.log) ?? new Map<Ordinal, HeldCopy>();
-        copies.set(copy.log, known.set(ordinal, copy));
+        copies.getOrInsert(copy.log, new Map()).set(ordinal, copy);
       }
     }
     const survivorsIn = (log: LogId): Survivors | null => survivorsOf(copies.get(log) ?? new Map());

@@ -13,8 +13,8 @@ export class BrokenLinks {
   constructor(private readonly refuses: (server: Ordinal) => boolean) {}
 
   add(one: Ordinal, other: Ordinal): void {
-    this.link(one, other);
-    this.link(other, one);
+    this.links.getOrInsert(one, new Set()).add(other);
+    this.links.getOrInsert(other, new Set()).add(one);
   }
 
   get any(): boolean {
@@ -86,11 +86,5 @@ export class BrokenLinks {
   private compare(a: Ordinal, b: Ordinal): number {
     const everywhere = (one: Ordinal): number => this.links.get(one)?.size ?? 0;
     return Number(this.refuses(b)) - Number(this.refuses(a)) || everywhere(b) - everywhere(a);
-  }
-
-  private link(from: Ordinal, to: Ordinal): void {
-    const known = this.links.get(from);
-    if (known === undefined) this.links.set(from, new Set([to]));
-    else known.add(to);
   }
 }

@@ -338,9 +338,7 @@ export class Reachability {
   }
 
   private contactOf(server: Ordinal, now: number): Contact {
-    const known = this.contacts.get(server);
-    if (known !== undefined) return known;
-    const contact: Contact = {
+    return this.contacts.getOrInsertComputed(server, () => ({
       sinceMs: now,
       heardMs: -Infinity,
       triedMs: -Infinity,
@@ -351,9 +349,7 @@ export class Reachability {
       hasBadCertificate: false,
       silenceMs: -Infinity,
       noticeMs: -Infinity,
-    };
-    this.contacts.set(server, contact);
-    return contact;
+    }));
   }
 }
 

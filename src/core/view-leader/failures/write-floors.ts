@@ -103,8 +103,7 @@ export class WriteFloors {
         this.shortMs.delete(log);
         continue;
       }
-      const sinceMs = this.shortMs.get(log) ?? now;
-      this.shortMs.set(log, sinceMs);
+      const sinceMs = this.shortMs.getOrInsert(log, now);
       const isEnough = row.replicas.length >= draft.parameters.minInSync;
       const mayGrow = learnersOf(row).some((learner) => isExpected(draft.member(learner)));
       if (!isEnough && mayGrow && now - sinceMs < this.degradeAfterMs) continue;

@@ -191,12 +191,11 @@ function movesTo(table: PlacementTable, view: View, census: Census): PreviewMove
     for (const to of target) {
       if (replicas.includes(to)) continue;
       const name = `${from}>${to}`;
-      const count = counts.get(name) ?? { from, to, replicas: 0, records: 0, bytes: 0 };
+      const count = counts.getOrInsert(name, { from, to, replicas: 0, records: 0, bytes: 0 });
       const { records = 0, bytes = 0 } = census.get(bucket) ?? {};
       count.replicas += 1;
       count.records += records;
       count.bytes += bytes;
-      counts.set(name, count);
     }
   }
   return Array.from(counts.values()).toSorted((a, b) => a.from - b.from || a.to - b.to);

@@ -79,7 +79,7 @@ export class Regrouping {
     // Logs with the same replicas are split together, so one server needs copies of all of them to
     // finish the split. Logs whose primary is down are split one by one, because after a data loss
     // their best copies may be on different servers (D6).
-    const groups = groupsOf(parting, ({ log, replicas }) => {
+    const groups = Map.groupBy(parting, ({ log, replicas }) => {
       return this.draft.isUp(replicas[0] ?? 0) ? setOf(replicas) : `log ${log}`;
     });
     for (const rows of groups.values()) {
@@ -147,7 +147,7 @@ export class Regrouping {
     // below. The caller's check for missing replicas is not enough, as it ignores slow learners.
     if (this.draft.rows().some((row) => row.ending !== null || this.parts(row))) return;
     this.table = [];
-    const groups = groupsOf(this.draft.rows(), (row) => this.placeOf(row, row));
+    const groups = Map.groupBy(this.draft.rows(), (row) => this.placeOf(row, row));
     for (const rows of groups.values()) {
       const isThere = rows.every((row) => setOf(row.replicas) === setOf(row.target));
       if (rows.length < 2 || !isThere) continue;
@@ -166,7 +166,7 @@ export class Regrouping {
         return part.buckets.map((bucket) => ({ bucket, row, ...part }));
       });
     });
-    const groups = groupsOf(buckets, (one) => this.placeOf(one.row, one));
+    const groups = Map.groupBy(buckets, (one) => this.placeOf(one.row, one));
     return Array.from(groups.values(), (group): NewLog => {
       const [{ row, target }] = group as [(typeof group)[0]];
       const isMoved = target.join() !== row.target.join();
@@ -192,7 +192,7 @@ export class Regrouping {
   /** Groups the buckets of a log by the servers that the last placement assigns to them. */
   private partsOf({ buckets, target }: LogRow): Part[] {
     const { table } = this;
-    const groups = groupsOf(buckets, (bucket) => (table[bucket] ?? target).join());
+    const groups = Map.groupBy(buckets, (bucket) => (table[bucket] ?? target).join());
     return Array.from(groups.values(), (group) => {
       return { buckets: group, target: table[group[0]!] ?? target };
     });
@@ -202,15 +202,4 @@ export class Regrouping {
 /** Returns a key that is equal for replica sets with the same primary and the same secondaries. */
 function setOf([primary, ...others]: readonly Ordinal[]): string {
   return [primary, ...others.toSorted((a, b) => a - b)].join();
-}
-
-function groupsOf<T>(all: readonly T[], keyOf: (one: T) => string): Map<string, T[]> {
-  const groups = new Map<string, T[]>();
-  for (const one of all) {
-    const key = keyOf(one);
-    const group = groups.get(key);
-    if (group === undefined) groups.set(key, [one]);
-    else group.push(one);
-  }
-  return groups;
 }

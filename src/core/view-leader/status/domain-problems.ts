@@ -62,13 +62,8 @@ function copiesIn(view: View, kind: Kind): Problem[] {
     const most = Math.max(...domains.map(([, copies]) => copies.length));
     const risk = riskOf(view, row, set.length, most);
     if (risk === null) continue;
-    const finding = findings.get(risk) ?? {
-      domains: new Set(),
-      buckets: 0,
-      isAvoidable: false,
-      copies: 0,
-    };
-    findings.set(risk, finding);
+    const none = { domains: new Set<string>(), buckets: 0, isAvoidable: false, copies: 0 };
+    const finding = findings.getOrInsert(risk, none);
     for (const [name, copies] of domains) if (copies.length === most) finding.domains.add(name);
     finding.buckets += row.buckets.length;
     finding.copies = Math.max(finding.copies, set.length);

@@ -91,8 +91,7 @@ export class LargeRevision {
   async withSize(use: (measured: Measured) => Promise<void>): Promise<void> {
     const { user, memory } = this.source;
     const name = `${user.length} ${user}${nameOf(this.selection)}`;
-    const known = passes.get(this.change) ?? new Map<string, Pass>();
-    passes.set(this.change, known);
+    const known = passes.getOrInsertComputed(this.change, () => new Map());
     for (;;) {
       const isOwn = !known.has(name);
       const pass = known.get(name) ?? { result: this.measure(), memory, holders: 0 };

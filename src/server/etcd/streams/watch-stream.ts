@@ -418,10 +418,7 @@ export class WatchStream implements FollowingStream {
       const work = (this.large = { change, groups: new Map() });
       queueMicrotask(() => void this.sendLarge(work));
     }
-    const { groups } = this.large;
-    const group = groups.get(watcher.selection) ?? [];
-    group.push(watcher);
-    groups.set(watcher.selection, group);
+    this.large.groups.getOrInsert(watcher.selection, []).push(watcher);
   }
 
   /**
