@@ -1,6 +1,8 @@
 // What the page and its server exchange: `POST console/api/NAME` with a request as JSON. This is no
 // public interface, because both ends come from the same build.
 import type { Explanation } from '../core/reports/problem-texts.js';
+import type { Preview, PreviewLoad } from '../core/view-leader/rebalance/preview.js';
+import type { ViewChangeStatus } from '../core/view-leader/status/rebalance-status.js';
 
 /** A key or a name of a lock. All but a `KEY_ESCAPE` stands for itself. */
 export type KeyText = string;
@@ -46,24 +48,9 @@ export interface ServerRow {
 }
 
 /** See `ViewChangeStatus` in `leader.proto`. */
-export interface MoveReport {
+export interface MoveReport extends Omit<ViewChangeStatus, 'phase' | 'waitsFor' | 'stalledMs'> {
   readonly phase: string;
-  readonly number: number;
-  readonly cancelled: boolean;
-  readonly paused: boolean;
-  readonly replicasPlanned: number;
-  readonly replicasMoved: number;
-  readonly replicasLeast: number;
-  readonly recordsPlanned: number;
-  readonly recordsMoved: number;
-  readonly bytesPlanned: number;
-  readonly bytesMoved: number;
-  readonly recordsChecked: number;
-  readonly recordsToCheck: number;
-  readonly elapsedMs: number;
-  readonly secondsLeft: number;
   readonly waitsFor: string;
-  readonly rateBytes: number;
 }
 
 export interface NamespaceRow {
@@ -179,29 +166,14 @@ export interface ClientsReport {
   readonly silent: readonly number[];
 }
 
-export interface PreviewReport {
-  /** The copies that do not fit on the disks; '' if all fit. */
-  readonly shortage: string;
+export interface PreviewReport extends Omit<Preview, 'loads'> {
   readonly replicas: number;
-  readonly replicasLeast: number;
   readonly records: number;
   readonly bytes: number;
-  readonly seconds: number;
   /** The fullest server over the mean. */
   readonly evennessBefore: number;
   readonly evennessAfter: number;
-  readonly moves: readonly {
-    readonly from: number;
-    readonly to: number;
-    readonly replicas: number;
-    readonly records: number;
-    readonly bytes: number;
-  }[];
-  readonly loads: readonly {
-    readonly server: number;
-    readonly replicasBefore: number;
-    readonly replicasAfter: number;
-  }[];
+  readonly loads: readonly Pick<PreviewLoad, 'server' | 'replicasBefore' | 'replicasAfter'>[];
 }
 
 export interface KeyListing {
