@@ -1,6 +1,6 @@
 import { retryUntil } from '../runtime/backoff.js';
-import { clock } from '../runtime/clock.js';
 import { KvsError } from '../runtime/kvs-error.js';
+import { isLaterThan } from './cluster/races.js';
 
 /** Longest wait for clean-up that is not needed for correctness, ms. */
 const BRIEF_MS = 1000;
@@ -81,15 +81,8 @@ export function untilAborted<T>(
 }
 
 /** Resolves when the promise has settled, or after a second. */
-export function briefly(work: unknown): Promise<void> {
-  return new Promise((resolve) => {
-    const end = (): void => {
-      clock.clear(timer);
-      resolve();
-    };
-    const timer = clock.setTimeout(end, BRIEF_MS);
-    Promise.resolve(work).then(end, end);
-  });
+export function briefly(work: unknown): Promise<unknown> {
+  return isLaterThan(Promise.resolve(work), BRIEF_MS);
 }
 
 /** The error of every call to a closed client. Retrying does not help. */

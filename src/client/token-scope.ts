@@ -30,10 +30,6 @@ export class TokenScope {
     return this.start + position;
   }
 
-  equals(other: TokenScope): boolean {
-    return this.start === other.start;
-  }
-
   /** Throws `WRONG_CLUSTER` unless `what`, which has this origin, is of the cluster. */
   assertCluster(clusterId: string, what: string, hint: string): void {
     if (clusterId === this.clusterId) return;
