@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readSystemFile } from './system-files.js';
 
 /** Assumed if the system does not report a limit: the smallest common one. */
 const ASSUMED = 1024;
@@ -15,11 +15,7 @@ export function connectionLimit(): number {
 
 /** Returns the number of file descriptors that this process may have open. */
 export function descriptorLimit(): number {
-  try {
-    const limits = readFileSync('/proc/self/limits', 'utf8');
-    const soft = /^Max open files +(\d+|unlimited)/m.exec(limits)?.[1];
-    return soft === 'unlimited' ? Infinity : Number(soft ?? ASSUMED);
-  } catch {
-    return ASSUMED;
-  }
+  const limits = readSystemFile('/proc/self/limits');
+  const soft = /^Max open files +(\d+|unlimited)/m.exec(limits)?.[1];
+  return soft === 'unlimited' ? Infinity : Number(soft ?? ASSUMED);
 }

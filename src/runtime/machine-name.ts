@@ -1,7 +1,7 @@
-import { readFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 
 import { BOOT_PREFIX } from '../core/view/failure-domains.js';
+import { readSystemFile } from './system-files.js';
 
 const BOOT_ID = '/proc/sys/kernel/random/boot_id';
 /** Hexadecimal digits of the boot id in a name: 48 random bits. */
@@ -12,11 +12,7 @@ const BOOT_DIGITS = 12;
  * and clones of a virtual machine may share the host name and `/etc/machine-id`.
  */
 export function thisMachine(): string {
-  try {
-    const id = readFileSync(BOOT_ID, 'utf8').trim().replaceAll('-', '');
-    return id === '' ? hostname() : BOOT_PREFIX + id.slice(0, BOOT_DIGITS);
-  } catch {
-    // Only Linux has a boot id.
-    return hostname();
-  }
+  // Only Linux has a boot id.
+  const id = readSystemFile(BOOT_ID).trim().replaceAll('-', '');
+  return id === '' ? hostname() : BOOT_PREFIX + id.slice(0, BOOT_DIGITS);
 }

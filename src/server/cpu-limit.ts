@@ -1,5 +1,6 @@
-import { readFileSync } from 'node:fs';
 import { posix } from 'node:path';
+
+import { readSystemFile } from '../runtime/system-files.js';
 
 const ROOT = '/sys/fs/cgroup';
 
@@ -7,7 +8,7 @@ const ROOT = '/sys/fs/cgroup';
  * Returns the CPU limit of this process in cores, or Infinity: the lowest quota of its cgroup
  * and the groups above it (cgroups(7), versions 1 and 2). `read` returns '' for a missing file.
  */
-export function cpuLimit(read: (path: string) => string = readOrEmpty): number {
+export function cpuLimit(read: (path: string) => string = readSystemFile): number {
   const groups = read('/proc/self/cgroup');
   const first = /^\d+:(?:\w+,)*cpu(?:,\w+)*:(\/.*)$/m.exec(groups)?.[1];
   let cores = Infinity;
@@ -21,13 +22,5 @@ export function cpuLimit(read: (path: string) => string = readOrEmpty): number {
           );
     if (Number(quota) > 0) cores = Math.min(cores, Number(quota) / Number(period));
     if (path === '/') return cores;
-  }
-}
-
-function readOrEmpty(path: string): string {
-  try {
-    return readFileSync(path, 'latin1');
-  } catch {
-    return '';
   }
 }

@@ -1,6 +1,8 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
 import process from 'node:process';
+
+import { readSystemFile } from '../../runtime/system-files.js';
 
 /** Time that processes have between SIGTERM and SIGKILL when their lock is lost, ms. */
 export const END_MS = 2000;
@@ -125,11 +127,7 @@ function kill(target: number, name: NodeJS.Signals | 0): boolean {
 
 /** Returns '' if the process is gone or hidden, or if the system has no /proc. */
 function procFile(pid: number, name: string): string {
-  try {
-    return readFileSync(`/proc/${pid}/${name}`, 'latin1');
-  } catch {
-    return '';
-  }
+  return readSystemFile(`/proc/${pid}/${name}`);
 }
 
 function statOf(pid: number): Stat | null {
