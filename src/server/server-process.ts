@@ -29,7 +29,6 @@ import { type Guard, type GuardOptions, guardOf } from '../transport/security/gu
 import { isForeignHost } from '../transport/security/host-header.js';
 import { Rule } from '../transport/security/rules.js';
 import { Signpost } from '../transport/signpost.js';
-import { launchToWire } from '../wire/convert-view.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import { withSharedView } from '../wire/shared-views.js';
 import { type DiskSpaceLevel, DiskWatch } from '../runtime/disk-watch.js';
@@ -305,7 +304,7 @@ export class ServerProcess {
         incarnation: identity.incarnation,
         start: this.startNumber,
         build: BUILD,
-        launch: this.options.launch && launchToWire(this.options.launch),
+        launch: this.options.launch,
         clusterId: this.storage.identity.clusterId,
         view: this.driver?.machine.view ?? known,
       }),

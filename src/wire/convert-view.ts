@@ -1,15 +1,10 @@
 import type { ViewUpdate } from '../core/protocol/messages.js';
 import { Right, type User } from '../core/view/access.js';
-import type { Launch } from '../core/view/launch.js';
 import { Mode } from '../core/view/namespace.js';
 import type { LogRow, Member, View, ViewChange, ViewDelta } from '../core/view/view.js';
 import { ChangePhase, MemberState, tableOf } from '../core/view/view.js';
 import { decoded, fromBinary, required, toBinary, WireError } from './binary.js';
 import * as wire from './gen/kvs/v1/view.js';
-
-export function launchToWire(launch: Launch): wire.Launch {
-  return { ...launch, options: [...launch.options] };
-}
 
 export function memberFromWire(member: wire.Member): Member {
   const state = Object.values(MemberState).find((known) => known === (member.state as number));

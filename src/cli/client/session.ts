@@ -253,17 +253,9 @@ export class Session {
     return client;
   }
 
-  async withClient<T>(use: (client: KvsClient) => Promise<T>): Promise<T> {
-    return use(await this.connect());
-  }
-
   /** Opens the keys of a command, in `--namespace` if that is given. */
   async keys(): Promise<Keys> {
     return keysIn(await this.connect(), this.namespace);
-  }
-
-  async withKeys(use: (keys: Keys) => Promise<void>): Promise<void> {
-    await use(await this.keys());
   }
 
   /** Opens the ordered namespace of `--namespace`. */

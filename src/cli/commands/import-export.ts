@@ -99,20 +99,19 @@ async function importFile(session: Session, file: string, options: ImportOptions
   for await (const _ of textOf(chunksOf(input, CHUNK_BYTES), options)) interrupted.throwIfAborted();
   session.output.note(`${file === '-' ? 'standard input' : file}: ${found}`);
   session.hasBacklog = true;
-  await session.withClient(async (client) => {
-    const progress = new Progress(stderr, 'import:');
-    const load = new Load(client, session.namespace, prefix, progress);
-    await session.untilInterrupted(load.run(rows, interrupted));
-    progress.end();
-    const isWhole = load.stopped === null && !interrupted.aborted;
-    if (load.records + load.failed === 0 && isWhole && format !== 'export') {
-      throw badFile(
-        'the file has no rows',
-        'if its only line is data and not a header, name the columns with --columns',
-      );
-    }
-    await printImport(session, load);
-  });
+  const client = await session.connect();
+  const progress = new Progress(stderr, 'import:');
+  const load = new Load(client, session.namespace, prefix, progress);
+  await session.untilInterrupted(load.run(rows, interrupted));
+  progress.end();
+  const isWhole = load.stopped === null && !interrupted.aborted;
+  if (load.records + load.failed === 0 && isWhole && format !== 'export') {
+    throw badFile(
+      'the file has no rows',
+      'if its only line is data and not a header, name the columns with --columns',
+    );
+  }
+  await printImport(session, load);
 }
 
 /** Opens a file, or a copy of all that a pipe delivers. */
@@ -259,28 +258,25 @@ class Load {
 async function exportRecords(session: Session, prefix: Bytes): Promise<void> {
   const { output, surroundings, namespace } = session;
   const progress = new Progress(surroundings.stderr, 'export:');
-  await session.withKeys(async (opened) => {
-    const records = opened.isOrdered
-      ? withTimesToLive(opened, prefix)
-      : opened.inside.export(prefix);
-    const text = new ExportText();
-    let done = 0;
-    await output.inChunks(async (add) => {
-      try {
-        for await (const { key, value, version, ttlMs } of records) {
-          surroundings.interrupted.throwIfAborted();
-          const isStated = ttlMs > 0 || opened.space.ttlMs > 0;
-          await add(
-            text.add({ key, value, ttlMs: isStated ? ttlMs : undefined, namespace }, version),
-          );
-          done += 1;
-          progress.update(() => plural(done, 'record'));
-        }
-        await add(text.end());
-      } finally {
-        progress.end();
+  const opened = await session.keys();
+  const records = opened.isOrdered ? withTimesToLive(opened, prefix) : opened.inside.export(prefix);
+  const text = new ExportText();
+  let done = 0;
+  await output.inChunks(async (add) => {
+    try {
+      for await (const { key, value, version, ttlMs } of records) {
+        surroundings.interrupted.throwIfAborted();
+        const isStated = ttlMs > 0 || opened.space.ttlMs > 0;
+        await add(
+          text.add({ key, value, ttlMs: isStated ? ttlMs : undefined, namespace }, version),
+        );
+        done += 1;
+        progress.update(() => plural(done, 'record'));
       }
-    });
+      await add(text.end());
+    } finally {
+      progress.end();
+    }
   });
 }
 
