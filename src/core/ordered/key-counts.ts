@@ -2,6 +2,7 @@ import type { Key } from '../common/ids.js';
 import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js';
 import { Damage } from '../protocol/integrity.js';
 import type { Environment } from '../protocol/server-context.js';
+import type { Attempt } from './empty-ranges.js';
 import type { KeySegments, KeySegment } from './key-segments.js';
 import type { RangeReader } from './range-reader.js';
 
@@ -19,6 +20,7 @@ export interface Counting {
   readonly revision: Revision;
   /** The count stops early after this time, monotonic ms. */
   readonly untilMs: number;
+  readonly attempt?: Attempt | undefined;
 }
 
 /** A range has `sum` keys before `rest`. Null: these are all. */
@@ -128,7 +130,7 @@ export class KeyCounts {
   }
 
   private walk(space: Space, counting: Counting, done: OnWalked): void {
-    const { range, revision, untilMs } = counting;
+    const { range, revision, untilMs, attempt } = counting;
     let count = 0;
     let rest: Key | null = null;
     const mayPass = (key: Key): boolean => {
@@ -137,7 +139,7 @@ export class KeyCounts {
     };
     const visit = ({ key }: KeyVersion): boolean => mayPass(key) && (count += 1) > 0;
     const onRead = (damage?: Damage): void => done(damage ?? count, rest);
-    this.reader.read(space, range, revision, visit, onRead, { mayPass });
+    this.reader.read(space, range, revision, visit, onRead, { mayPass, attempt });
   }
 }
 

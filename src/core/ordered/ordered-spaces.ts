@@ -25,6 +25,7 @@ import type { LogHostWith } from '../replication/replication-context.js';
 import { isDeleted, isOrdered, namespaceOf, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import type { View } from '../view/view.js';
 import { ChangeFeed } from './change-feed.js';
+import { EmptyRanges } from './empty-ranges.js';
 import { FormerVersions } from './former-versions.js';
 import { HistoryTrimmer } from './history-trimmer.js';
 import { KeyCounts } from './key-counts.js';
@@ -84,6 +85,7 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly keys: KeyOperations;
   private readonly newest: NewestReader;
   private readonly counts: KeyCounts;
+  private readonly empty = new EmptyRanges();
   private readonly reads: RangeReads;
   private readonly logged = new WindowMap<Logged>();
   readonly answers = new UncommittedAnswers();
@@ -131,15 +133,17 @@ export class OrderedSpaces implements SpaceWriter {
     this.counts = new KeyCounts(this.reader, host, (space) =>
       this.restores.isUnderWay(space) ? null : log.segmentsOf(space),
     );
-    const { newest, former, counts } = this;
-    const readings = new Readings(this, host, this.reader, { newest, former, counts });
+    const { newest, former, counts, empty } = this;
+    const sources = { newest, former, counts, empty };
+    const readings = new Readings(this, host, this.reader, sources);
     this.keys = new KeyOperations(this, log, host, this.former, this.leases.queries);
     const { history } = this;
-    this.reads = new RangeReads(this, log, host, readings, { newest, former, counts, history });
+    this.reads = new RangeReads(this, log, host, readings, { ...sources, history });
     this.transactions = new OrderedTransactions(this, log, host, this.reads, this.leases);
     this.restores = new Restores(this, log, host, (space) => {
       this.leases.tables.suspend(space);
       this.counts.forget();
+      this.empty.forget();
       // Routes the waiting watchers again, which refuses those of this namespace.
       this.feed.end();
     });
@@ -371,6 +375,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.former.forget();
     this.newest.end();
     this.counts.forget();
+    this.empty.forget();
     this.readSets.clear();
     this.logged.clear();
     this.answers.clear();

@@ -17,8 +17,9 @@ import {
   type PageRequest,
 } from '../protocol/outbox.js';
 import type { HostWith } from '../protocol/server-context.js';
-import { inside, outside } from '../records/range-lists.js';
+import { inside, meets, NO_RANGES, outside } from '../records/range-lists.js';
 import { justAfter, justBefore, keysWith, restOf } from '../records/scan-pages.js';
+import type { Attempt } from './empty-ranges.js';
 import { findFirstChanged } from './first-changed.js';
 import type { FormerVersions } from './former-versions.js';
 import {
@@ -62,6 +63,8 @@ interface ReadOptions extends Partial<Pick<Need, 'isReverse' | 'values'>> {
   readonly skipsDeleted?: boolean;
   /** Called after a page without a key to visit. Returns false to stop the read before `key`. */
   readonly mayPass?: (key: Key) => boolean;
+  /** The read skips its known parts, and adds those that it passes. */
+  readonly attempt?: Attempt | undefined;
 }
 
 /** The keys that a page begins after. In reverse: see `RangeReader.page`. */
@@ -229,17 +232,36 @@ export class RangeReader {
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (damage?: Damage) => void,
-    { isReverse = false, values, skipsDeleted = false, mayPass }: ReadOptions = {},
+    { isReverse = false, values, skipsDeleted = false, mayPass, attempt }: ReadOptions = {},
   ): void {
     // The sweep may finish between the read of a page and its arrival.
     const { rangeTombstone, revision: newest } = this.rows.stateOf(space, true);
     const mostRows = revision === newest ? LIMITS.scanRecords : MOST_ROWS;
     let emptyPages = 0;
+    /** The first row since the last key that was visited. */
+    let firstPassed: Key | null = null;
+    /** `next`: the key at which the rows that were passed end; null: the end of the range. */
+    const notePassed = (next: Key | null): void => {
+      if (firstPassed === null) return;
+      const start = next === null ? range.start : `${next}\0`;
+      if (isReverse) attempt?.add({ start, end: `${firstPassed}\0` });
+      else attempt?.add({ start: firstPassed, end: next ?? range.end });
+      firstPassed = null;
+    };
+    const finish = (next: Key | null): void => {
+      notePassed(next);
+      done();
+    };
     const visitRow = ({ name, bytes, damage }: NamedRow): boolean => {
       const key = keyOfNewest(name);
       // A lost row is read again, which throws unless it was repaired since.
       const version = this.former.at(space, key, revision, damage ? undefined : bytes, true);
-      if (version === undefined || isHidden(rangeTombstone, version, revision)) return true;
+      if (version === undefined || isHidden(rangeTombstone, version, revision)) {
+        firstPassed ??= key;
+        attempt?.onPassed();
+        return true;
+      }
+      notePassed(key);
       emptyPages = 0;
       return visit(version);
     };
@@ -254,13 +276,14 @@ export class RangeReader {
       rangeTombstone !== null &&
       rangeTombstone.revision <= revision &&
       rangeTombstone.ranges[0]!.lease === undefined;
-    const hidden = isSwept ? inside(rangeTombstone.ranges, range) : [];
-    const parts = [...hidden, ...outside(hidden, range)].toSorted((one, other) =>
-      one.start < other.start === isReverse ? 1 : -1,
+    const left = outside(attempt?.known ?? NO_RANGES, range);
+    const hidden = isSwept ? left.flatMap((one) => inside(rangeTombstone.ranges, one)) : [];
+    const parts = [...hidden, ...left.flatMap((one) => outside(hidden, one))].toSorted(
+      (one, other) => (one.start < other.start === isReverse ? 1 : -1),
     );
     const next = (at: number, last: string | null, limit: number): void => {
       const part = parts[at];
-      if (part === undefined) return done();
+      if (part === undefined) return finish(null);
       const onPage: OnKeys = (page) => {
         if (page instanceof Damage) return done(page);
         const ends = () =>
@@ -269,7 +292,8 @@ export class RangeReader {
         const isEnd = this.host.integrity.guarded(ends);
         if (isEnd !== false) return done(isEnd === true ? undefined : isEnd);
         const passed = emptyPages > 0 && page.last !== null ? keyOfNewest(page.last) : null;
-        if (passed !== null && isInRange(passed, part) && mayPass?.(passed) === false) done();
+        if (passed !== null && isInRange(passed, part) && mayPass?.(passed) === false)
+          finish(passed);
         else next(page.last === null ? at + 1 : at, page.last, Math.min(4 * limit, mostRows));
       };
       onPage.cold = cold;
@@ -278,7 +302,7 @@ export class RangeReader {
       const since = skipsDeleted ? Infinity : revision;
       const wanted = { from, until, limit, isReverse, historyPages: historyPagesAfter(emptyPages) };
       const readAll = () => this.keys(space, since, wanted, onPage);
-      if (!hidden.includes(part)) return readAll();
+      if (!meets(hidden, part)) return readAll();
       const rest = last === null ? part : restOf(part, keyOfNewest(last), isReverse);
       this.newerKeys(space, rangeTombstone!.revision, { ...rest, limit, isReverse }, (page) =>
         page === null || page instanceof Damage ? readAll() : onPage(page),

@@ -3,11 +3,20 @@ import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js
 import { Damage } from '../protocol/integrity.js';
 import type { HostWith } from '../protocol/server-context.js';
 import { restOf } from '../records/scan-pages.js';
+import type { Attempt, EmptyRanges, Walk } from './empty-ranges.js';
 import type { FormerVersions } from './former-versions.js';
 import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
 import type { RangeReader } from './range-reader.js';
-import { APART, newestRow, readableFrom, type ReadReach, seenBy, valueRow } from './rows.js';
+import {
+  APART,
+  isUnused,
+  newestRow,
+  readableFrom,
+  type ReadReach,
+  seenBy,
+  valueRow,
+} from './rows.js';
 import {
   type Base,
   type Found,
@@ -52,7 +61,11 @@ export interface Sources {
   readonly newest: NewestReader;
   readonly former: FormerVersions;
   readonly counts: KeyCounts;
+  readonly empty: EmptyRanges;
 }
+
+/** Walks or counts a range. */
+type Pass = (attempt: Attempt | undefined, done: (count: number | Damage) => void) => void;
 
 class MeteredBase implements Base {
   workBytes = 0;
@@ -190,9 +203,14 @@ export class Readings {
       const revision = need.revision || newest;
       oldest = Math.min(oldest, revision);
       const isKept = readableFrom(state, revision) === revision;
-      if (revision > newest || !isKept) done({ type: 'unreadable', revision });
-      else if (visit === null) counts.count(space, { ...run, range, revision }, resume);
-      else this.walk(run, base, { ...need, revision, visit }, resume);
+      if (revision > newest || !isKept) return done({ type: 'unreadable', revision });
+      const pass: Pass = (attempt, then) => {
+        if (visit === null) counts.count(space, { ...run, range, revision, attempt }, then);
+        else this.walk(run, base, { ...need, revision, visit, attempt }, then);
+      };
+      // Such a walk overlooks keys, and its retry has another revision.
+      if (skipsDeleted(run, revision)) pass(undefined, resume);
+      else this.inTurn(run, { ...run, range, revision }, pass, resume);
     };
     resume(0);
   }
@@ -210,10 +228,30 @@ export class Readings {
     return this.host.now > untilMs;
   }
 
+  /** Passes a range, except for the deleted keys that earlier attempts have passed. */
+  private inTurn(run: Run, walk: Walk, pass: Pass, done: (count: number | Damage) => void): void {
+    if (this.isLate(run)) return done(0);
+    const { empty } = this.sources;
+    const attempt = empty.begin(walk, () => this.inTurn(run, walk, pass, done));
+    if (attempt === null) return;
+    pass(attempt, (count) => {
+      const isRepeated = this.isLate(run) || attempt.waiting.length > 0;
+      empty.end(attempt, isRepeated && !(count instanceof Damage) && this.isLasting(walk));
+      done(count);
+      for (const begin of attempt.waiting) begin();
+    });
+  }
+
+  /** False if a compaction has removed keys of a revision, or a restore may add some. */
+  private isLasting(walk: Walk): boolean {
+    const state = seenBy(this.spaces.rows.stateOf(walk.space, true), walk);
+    return state.compacted <= walk.revision && !isUnused(state);
+  }
+
   private walk(
     run: Run,
     base: MeteredBase,
-    need: Need & { readonly visit: VisitKey },
+    need: Need & { readonly visit: VisitKey; readonly attempt: Attempt | undefined },
     done: (count: number | Damage) => void,
   ): void {
     const { range, revision, isReverse } = need;
@@ -230,8 +268,12 @@ export class Readings {
       else done(damage ?? 0);
     };
     base.beginTurn();
-    const skipsDeleted = run.isValidated === true && revision === run.revision;
-    const options = { ...need, skipsDeleted, mayPass: () => !this.isLate(run) };
+    const mayPass = (): boolean => !this.isLate(run);
+    const options = { ...need, skipsDeleted: skipsDeleted(run, revision), mayPass };
     this.reader.read(run.space, range, revision, visit, onRead, options);
   }
+}
+
+function skipsDeleted(run: Run, revision: Revision): boolean {
+  return run.isValidated === true && revision === run.revision;
 }
