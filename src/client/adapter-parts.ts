@@ -1,6 +1,6 @@
 // What the files in adapters/ share. Each of them is bundled with a copy, so this has no state.
 import { LIMITS } from '../core/common/limits.js';
-import { type ArgumentCheck, check, fields, optional, refused, TEXT } from './arguments.js';
+import { type ArgumentCheck, check, fields, optional, refuse, refused, TEXT } from './arguments.js';
 import type { Namespace } from './index.js';
 
 /** The client, or a handle of a hashed or ordered namespace with any prefix and type of values. */
@@ -26,19 +26,17 @@ export function checkAdapter(
   check('options', options, fields<object>({ prefix: optional(TEXT), ...kinds }));
 }
 
-/** Rounds a positive time to live up to whole ms, and limits it to the longest one. */
+/** Rounds a time to live up to whole ms, from 1 ms to the longest one. */
 export function wholeMs(ttlMs: number): number {
-  return Math.min(Math.ceil(ttlMs), LIMITS.ttlMs);
+  return Math.min(Math.max(1, Math.ceil(ttlMs)), LIMITS.ttlMs);
 }
 
-/** Writes a value whose `ttlMs` may be fractional. Deletes the key if that time is over. */
-export async function setUnlessExpired<V>(
-  values: Namespace<V>,
-  key: string,
-  value: V,
-  ttlMs: number | undefined,
-): Promise<void> {
-  if (ttlMs === undefined) await values.set(key, value);
-  else if (ttlMs <= 0) await values.delete(key);
-  else await values.set(key, value, { ttlMs: wholeMs(ttlMs) });
+/**
+ * Returns the time to live of a cache in ms, or undefined if it has none: for 0, Infinity, NaN and
+ * null. Text stands for its number. Throws `INVALID` for other text, such as `'1h'`.
+ */
+export function lifeMs(ttl: unknown, unitMs = 1): number | undefined {
+  const ms = Number(ttl || 0) * unitMs;
+  if (Number.isNaN(ms)) refuse('ttl', refused(ttl, 'a number'));
+  return ms === 0 || ms === Infinity ? undefined : ms;
 }

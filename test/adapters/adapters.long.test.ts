@@ -75,7 +75,7 @@ describe.each([
 
 test('the adapters serve two instances of an application, also while servers are killed', async () => {
   const output = await node(project, ['--test-reporter=tap', 'peers.mjs']);
-  expect(output).toMatch(/# pass 40\n# fail 0\n/);
+  expect(output).toMatch(/# pass 47\n# fail 0\n/);
 });
 
 test('the adapter of Socket.IO serves real clients, also through failovers', async () => {

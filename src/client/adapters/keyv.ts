@@ -1,5 +1,6 @@
-import { type AnyNamespace, checkAdapter, setUnlessExpired } from '../adapter-parts.js';
-import type { Namespace } from '../index.js';
+import { AdapterKeys } from '../adapter-keys.js';
+import { type AnyNamespace, checkAdapter, lifeMs } from '../adapter-parts.js';
+import type { KvsError } from '../index.js';
 
 export interface KeyvStoreOptions {
   /** Prefix of the keys, before the namespace of Keyv. Default: `keyv/`. */
@@ -13,6 +14,7 @@ export interface KeyvStore {
   readonly opts: Record<string, unknown>;
   get<Value>(key: string): Promise<Value | undefined>;
   has(key: string): Promise<boolean>;
+  /** Deletes the former value if kvs refuses the new one. */
   set(key: string, value: string, ttlMs?: number): Promise<void>;
   delete(key: string): Promise<boolean>;
   /** Deletes only the keys of `namespace`. */
@@ -26,12 +28,14 @@ export interface KeyvStore {
 interface Batches {
   getMany(keys: string[]): Promise<unknown[]>;
   hasMany(keys: string[]): Promise<boolean[]>;
-  setMany(entries: { key: string; value: string; ttl?: number }[]): Promise<boolean[]>;
+  setMany(entries: { key: string; value: string; ttl?: unknown }[]): Promise<boolean[]>;
   deleteMany(keys: string[]): Promise<boolean[] | boolean>;
 }
 
 /** Most calls of a batch that are under way, because the timeout of each begins with the call. */
 const GROUP_CALLS = 256;
+/** The refusals of a write after which a delete can succeed. */
+const REFUSALS = new Set(['TOO_LARGE', 'INVALID', 'QUOTA_EXCEEDED', 'DISK_FULL', 'OVERLOADED']);
 
 /**
  * Returns a store for Keyv 5 or 6, and so for cache-manager and NestJS.
@@ -43,8 +47,19 @@ export function keyvStore(namespace: AnyNamespace, options: KeyvStoreOptions = {
   checkAdapter(namespace, options);
   const { prefix = 'keyv/' } = options;
   // The keys of Keyv 6, and those with `useKeyPrefix: false`, do not contain the namespace.
-  const values = (): Namespace<string> =>
-    namespace.text(`${prefix}${encodeURIComponent(store.namespace ?? '')}/`);
+  const values = (): AdapterKeys =>
+    new AdapterKeys(namespace, `${prefix}${encodeURIComponent(store.namespace ?? '')}/`);
+  /** Returns a refusal. cache-manager drops that error, so the former value must not stay. */
+  const replace = async (key: string, value: string, ttl: unknown): Promise<KvsError | null> => {
+    try {
+      await values().set(key, value, lifeMs(ttl));
+      return null;
+    } catch (error) {
+      if (!REFUSALS.has((error as KvsError).code)) throw error;
+      await values().delete(key);
+      return error as KvsError;
+    }
+  };
   let isKeyv5 = false;
   const store: KeyvStore & Batches = {
     namespace: undefined,
@@ -53,22 +68,23 @@ export function keyvStore(namespace: AnyNamespace, options: KeyvStoreOptions = {
       isKeyv5 = true;
       return { dialect: 'etcd' };
     },
-    get: async (key) => (await values().get(key))?.value as never,
+    get: async (key) => (await values().get(key)) as never,
     has: async (key) => (await values().ttl(key)) !== null,
-    set: async (key, value, ttlMs) => setUnlessExpired(values(), key, value, ttlMs || undefined),
-    delete: async (key) => (await values().delete(key)).deleted,
+    set: async (key, value, ttl) => void (await store.setMany([{ key, value, ttl }])),
+    delete: async (key) => values().delete(key),
     getMany: async (keys) => inGroups(keys, store.get),
     hasMany: async (keys) => inGroups(keys, store.has),
-    setMany: async (entries) =>
-      inGroups(entries, ({ key, value, ttl }) => store.set(key, value, ttl).then(() => true)),
+    async setMany(entries) {
+      const refusals = await inGroups(entries, ({ key, value, ttl }) => replace(key, value, ttl));
+      for (const refusal of refusals) if (refusal !== null) throw refusal;
+      return entries.map(() => true);
+    },
     async deleteMany(keys) {
       const deleted = await inGroups(keys, store.delete);
       return isKeyv5 ? deleted.every(Boolean) : deleted;
     },
-    clear: async () => void (await values().clear({ all: true })),
-    async *iterator() {
-      for await (const { key, value } of values().scan()) yield [key, value];
-    },
+    clear: async () => values().clear(),
+    iterator: () => values().entries(),
     on: () => store,
   };
   return store;

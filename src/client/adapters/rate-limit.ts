@@ -1,4 +1,6 @@
+import { storedKey } from '../adapter-keys.js';
 import { type AnyNamespace, checkAdapter, wholeMs } from '../adapter-parts.js';
+import { check, TTL_MS } from '../arguments.js';
 import type { KvsError } from '../index.js';
 
 export interface RateLimitStoreOptions {
@@ -39,16 +41,23 @@ export function rateLimitStore(
   let windowMs = 60_000;
   return {
     prefix,
-    init: (limiter) => void (windowMs = wholeMs(limiter.windowMs)),
-    async get(key) {
+    init(limiter) {
+      // For NaN the limiter logs this error, and continues with the default.
+      check('windowMs', wholeMs(limiter.windowMs), TTL_MS);
+      windowMs = wholeMs(limiter.windowMs);
+    },
+    async get(given) {
+      const key = storedKey(counters, given);
       const [entry, ttlMs] = await Promise.all([counters.get(key), counters.ttl(key)]);
       return entry === null || ttlMs === null ? undefined : hitsOf(entry.value, ttlMs);
     },
-    async increment(key) {
+    async increment(given) {
+      const key = storedKey(counters, given);
       const { value, ttlMs } = await counters.add(key, 1, { ttlIfNewMs: windowMs });
       return hitsOf(value, ttlMs);
     },
-    async decrement(key) {
+    async decrement(given) {
+      const key = storedKey(counters, given);
       await counters.add(key, -1, { ifNotNegative: true }).catch(async (error: KvsError) => {
         // The window has ended, or the counter was reset.
         if (error.code === 'CONDITION_NOT_MET') return;
@@ -56,7 +65,7 @@ export function rateLimitStore(
         if (error.code !== 'OUTCOME_UNKNOWN' || (await counters.get(key))?.value) throw error;
       });
     },
-    resetKey: async (key) => void (await counters.delete(key)),
+    resetKey: async (key) => void (await counters.delete(storedKey(counters, key))),
     resetAll: async () => void (await counters.clear({ all: true })),
   };
 }

@@ -1,6 +1,7 @@
 import process from 'node:process';
 
-import { type AnyNamespace, checkAdapter, setUnlessExpired, wholeMs } from '../adapter-parts.js';
+import { AdapterKeys } from '../adapter-keys.js';
+import { type AnyNamespace, checkAdapter } from '../adapter-parts.js';
 import { FUNCTION, optional, TTL_MS } from '../arguments.js';
 import type { KvsError } from '../index.js';
 
@@ -34,7 +35,7 @@ export interface WebSessionStore {
     session: StoredSession,
     callback?: SessionCallback,
   ): void;
-  /** Moves the expiry to that of the cookie. Does not bring back a destroyed session. */
+  /** Saves the cookie with its expiry. Does not bring back a destroyed session. */
   touch(id: string, session: StoredSession, callback?: SessionCallback): void;
   destroy(id: string, callback?: SessionCallback): void;
   all<Data = StoredSession>(callback: SessionCallback<Record<string, Data>>): void;
@@ -49,10 +50,14 @@ interface HeldSession {
   readonly id: string;
   /** Its data as they were loaded. Null once the request has saved other data. */
   loaded: string | null;
+  /** The settings of its cookie as they were loaded or saved. */
+  cookie: string;
 }
 
 /** A key that outlasts its cookie by less was not touched: requests take time. */
 const TOUCH_MS = 100;
+/** A read renews a session without an expiry after this part of `ttlMs`, to save writes. */
+const RENEWED_AFTER = 0.01;
 
 /**
  * Returns a store for express-session, whose stores must extend its class `Store`.
@@ -80,26 +85,27 @@ export function sessionStore(
 ): WebSessionStore {
   checkAdapter(namespace, options, { ttlMs: TTL_MS, base: optional(FUNCTION) });
   const { prefix = 'session/', ttlMs = 24 * 3_600_000, base = WithoutBase } = options;
-  const sessions = namespace.json<StoredSession>(prefix);
-  const leftMs = ({ cookie }: StoredSession): number =>
-    cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : ttlMs;
+  const sessions = new AdapterKeys(namespace, prefix);
+  const leftMs = (session: StoredSession): number => cookieLeftMs(session) ?? ttlMs;
   // A conflict during a failover has an unknown outcome, and a second save does no harm.
   const update = (id: string, session: StoredSession, next: Change, again = next) => {
-    const attempt = async (change: Change): Promise<void> => {
-      await sessions.update(id, change, { ttlMs: wholeMs(Math.max(1, leftMs(session))) });
-    };
+    const attempt = (change: Change): Promise<void> =>
+      sessions.update(id, (text) => JSON.stringify(change(parsed(text))), leftMs(session));
     return attempt(next).catch((error: KvsError) => {
       if (error.code !== 'OUTCOME_UNKNOWN') throw error;
       return attempt(again);
     });
   };
   const held = new WeakMap<StoredSession, HeldSession>();
+  const hold = (id: string, session: StoredSession, loaded: string | null): void => {
+    held.set(session, { id, loaded, cookie: settingsOf(session) });
+  };
   const save = async (id: string, session: StoredSession): Promise<void> => {
     const known = held.get(session);
     if (known?.id !== id) {
-      await setUnlessExpired(sessions, id, session, leftMs(session));
+      await sessions.set(id, JSON.stringify(session), leftMs(session));
       // Only a `Session` of express-session has a request.
-      if (Object.hasOwn(session, 'req')) held.set(session, { id, loaded: null });
+      if (Object.hasOwn(session, 'req')) hold(id, session, null);
       return;
     }
     const data = dataOf(session);
@@ -108,14 +114,32 @@ export function sessionStore(
     const own = known.loaded === null ? (JSON.parse(data) as object) : null;
     // A lost session is no error: the result is that of a save just before the logout.
     const next: Change = (stored) => stored && { ...(own ?? stored), cookie: session.cookie };
+    known.cookie = settingsOf(session);
     await update(id, session, next);
   };
+  const touch = async (id: string, session: StoredSession): Promise<void> => {
+    const [known, left] = [held.get(session), leftMs(session)];
+    if (left <= 0) await sessions.delete(id);
+    else if (known?.id === id && known.cookie === settingsOf(session)) {
+      await sessions.expire(id, left);
+    }
+    // express-session saves no session in which only the cookie has changed, such as its `maxAge`.
+    else await update(id, session, (stored) => stored && { ...stored, cookie: session.cookie });
+  };
+  const load = async (id: string): Promise<StoredSession | null> => {
+    const [session, left] = await Promise.all([sessions.get(id).then(parsed), sessions.ttl(id)]);
+    if (session === undefined) return null;
+    // Without `rolling`, `@fastify/session` only reads a session in use. It has no `touch`.
+    const isDue = !inflate && isEndless(session) && ttlMs - (left ?? 0) > ttlMs * RENEWED_AFTER;
+    if (isDue) {
+      const renewed: Change = (stored) => (stored && isEndless(stored) ? stored : undefined);
+      // The session stays readable at a quota.
+      await update(id, session, renewed).catch(warn);
+    }
+    return current(session, left ?? 0);
+  };
   const store: WebSessionStore = {
-    get: (id, callback) =>
-      answer(callback, async () => {
-        const [entry, left] = await Promise.all([sessions.get(id), sessions.ttl(id)]);
-        return (entry && current(entry.value, left ?? 0)) as never;
-      }),
+    get: (id, callback) => answer(callback, () => load(id) as never),
     set: (id, session, callback) => answer(callback, () => save(id, session)),
     compareAndSet: (id, cookieId, session, callback) =>
       answer(callback, async () => {
@@ -123,29 +147,46 @@ export function sessionStore(
         const again = replacing(id, [cookieId, cookieIdOf(session, id)], session);
         await update(id, session, next, again);
       }),
-    touch: (id, session, callback) =>
-      answer(callback, async () => {
-        const left = leftMs(session);
-        await (left <= 0 ? sessions.delete(id) : sessions.expire(id, wholeMs(left)));
-      }),
+    touch: (id, session, callback) => answer(callback, () => touch(id, session)),
     destroy: (id, callback) => answer(callback, async () => void (await sessions.delete(id))),
     all: (callback) =>
       answer(callback, async () => {
-        const entries = await sessions.scan().toArray();
-        return Object.fromEntries(entries.map(({ key, value }) => [key, value as never]));
+        const entries: [string, never][] = [];
+        for await (const [id, text] of sessions.entries())
+          entries.push([id, parsed(text) as never]);
+        return Object.fromEntries(entries);
       }),
     length: (callback) => answer(callback, () => sessions.count()),
-    clear: (callback) => answer(callback, async () => void (await sessions.clear({ all: true }))),
+    clear: (callback) => answer(callback, () => sessions.clear()),
   };
   const instance = Object.assign(Reflect.construct(base, []) as object, store);
   // express-session turns the result of `get` into a `Session` with this method of its `Store`.
   const inflate = Reflect.get(instance, 'createSession');
   const createSession = (request: { sessionID: string }, stored: object): StoredSession => {
     const session: StoredSession = inflate.call(instance, request, stored);
-    held.set(session, { id: request.sessionID, loaded: dataOf(session) });
+    hold(request.sessionID, session, dataOf(session));
     return session;
   };
   return Object.assign(instance, inflate && { createSession });
+}
+
+function parsed(text: string | undefined): StoredSession | undefined {
+  return text === undefined ? undefined : JSON.parse(text);
+}
+
+/** Returns the ms until the cookie expires; null without a date, as for `maxAge: Infinity`. */
+function cookieLeftMs({ cookie }: StoredSession): number | null {
+  const leftMs = new Date(cookie?.expires || NaN).getTime() - Date.now();
+  return Number.isNaN(leftMs) ? null : leftMs;
+}
+
+function isEndless(session: StoredSession): boolean {
+  return cookieLeftMs(session) === null;
+}
+
+/** Returns the cookie as JSON, without its expiry. */
+function settingsOf({ cookie }: StoredSession): string {
+  return JSON.stringify(cookie ?? null, (name, value) => (name === 'expires' ? undefined : value));
 }
 
 /** Returns a session as JSON, without its cookie. */
@@ -159,12 +200,11 @@ function dataOf(session: StoredSession): string {
  * session has expired, although its key has not yet.
  */
 function current(session: StoredSession, leftMs: number): StoredSession | null {
-  const { cookie } = session;
-  if (!cookie?.expires) return session;
-  const storedMs = new Date(cookie.expires).getTime() - Date.now();
+  const storedMs = cookieLeftMs(session);
+  if (storedMs === null) return session;
   if (leftMs - storedMs < TOUCH_MS) return storedMs > 0 ? session : null;
   const expires = new Date(Date.now() + leftMs).toISOString();
-  return { ...session, cookie: { ...cookie, expires } };
+  return { ...session, cookie: { ...session.cookie, expires } };
 }
 
 /** The change throws `ENOENT` unless the stored session has one of `cookieIds`. */
@@ -190,6 +230,9 @@ class WithoutBase {
 
 /** Without a callback a failure is a warning, because a rejection would crash the process. */
 function answer<T>(reply: SessionCallback<T> | undefined, work: () => Promise<T>): void {
-  const fail = reply ?? ((error: Error) => process.emitWarning(error));
-  work().then((result) => reply?.(null, result), fail);
+  work().then((result) => reply?.(null, result), reply ?? warn);
+}
+
+function warn(error: Error): void {
+  process.emitWarning(error);
 }

@@ -1,8 +1,8 @@
 import process from 'node:process';
 
-import { type AnyNamespace, checkAdapter, setUnlessExpired } from '../adapter-parts.js';
+import { type TextChanges, AdapterKeys } from '../adapter-keys.js';
+import { type AnyNamespace, checkAdapter, lifeMs } from '../adapter-parts.js';
 import { FUNCTION, optional } from '../arguments.js';
-import type { Watch } from '../index.js';
 
 export interface UnstorageDriverOptions {
   /** Prefix of the keys. Default: `unstorage/`. */
@@ -40,39 +40,33 @@ export function unstorageDriver(
 ): UnstorageDriver {
   checkAdapter(namespace, options, { onError: optional(FUNCTION) });
   const { prefix = 'unstorage/', onError = (error) => process.emitWarning(error) } = options;
-  const items = namespace.text(prefix);
-  const watches = new Set<Watch<string>>();
+  const items = new AdapterKeys(namespace, prefix);
+  const watches = new Set<TextChanges>();
   return {
     name: 'kvs',
     flags: { ttl: true },
     hasItem: async (key) => (await items.ttl(key)) !== null,
-    getItem: async (key) => (await items.get(key))?.value ?? null,
-    setItem: (key, value, { ttl } = {}) =>
-      setUnlessExpired(items, key, value, ttl ? ttl * 1000 : undefined),
+    getItem: async (key) => (await items.get(key)) ?? null,
+    setItem: async (key, value, given) => items.set(key, value, lifeMs(given?.ttl, 1000)),
     removeItem: async (key) => void (await items.delete(key)),
     async getMeta(key) {
       const ttlMs = await items.ttl(key);
       return ttlMs ? { ttl: ttlMs / 1000 } : null;
     },
-    async getKeys(base = '') {
-      const entries = await items.scan({ prefix: base }, { keysOnly: true }).toArray();
-      return entries.map(({ key }) => key);
-    },
-    clear: async (base) => void (await items.clear(base ? { prefix: base } : { all: true })),
+    getKeys: (base = '') => items.keys(base),
+    clear: (base) => items.clear(base),
     async watch(listener) {
       const watch = await items.watch();
       watches.add(watch);
       const report = async (event: 'update' | 'remove', key: string) => listener(event, key);
       void (async () => {
-        for await (const { changes } of watch) {
-          for (const { key, deleted } of changes) {
-            report(deleted ? 'remove' : 'update', key).catch(onError);
-          }
+        for await (const { key, isDeleted } of watch.changes) {
+          report(isDeleted ? 'remove' : 'update', key).catch(onError);
         }
       })()
         .catch(onError)
         .finally(() => watches.delete(watch));
-      return () => watch.close();
+      return watch.close;
     },
     dispose: async () => void (await Promise.all(Array.from(watches, (watch) => watch.close()))),
   };

@@ -262,6 +262,15 @@ export const CASES = {
     await other.dispose();
   },
 
+  async 'touch saves a cookie whose settings have changed'({ express }) {
+    const [id, [one, other]] = [randomUUID(), express.map(({ store }) => store)];
+    await call(one, 'set', id, { ...lasting(HOUR_MS), user: 'ann' });
+    const session = await call(one, 'load', id);
+    session.cookie.maxAge = 5 * HOUR_MS;
+    await call(one, 'touch', id, session);
+    assertLeft((await call(other, 'get', id)).cookie.originalMaxAge, 5 * HOUR_MS);
+  },
+
   async 'each adapter clears only its own keys'({ handles }) {
     const own = handles[0].text(`${randomUUID()}/`);
     const [limits, sessions] = [rateLimitStore(own), sessionStore(own)];

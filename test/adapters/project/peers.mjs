@@ -2,17 +2,21 @@
 import assert from 'node:assert/strict';
 import { after, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
 
+import fastifyCookie from '@fastify/cookie';
+import fastifySession from '@fastify/session';
 import { keyvStore } from '@kvsdb/client/keyv';
 import { rateLimitStore } from '@kvsdb/client/rate-limit';
 import { sessionStore } from '@kvsdb/client/session';
 import { unstorageDriver } from '@kvsdb/client/unstorage';
 import { testCluster } from '@kvsdb/server/testing';
 import session from 'express-session';
+import fastify from 'fastify';
 import Keyv6 from 'keyv6';
 import Keyv5 from 'keyv';
 
-import { browser, LIMIT } from './apps.mjs';
+import { browser, HOUR_MS, LIMIT } from './apps.mjs';
 import { CASES, numbers, startStage, until } from './cases.mjs';
 
 const cluster = await testCluster({ servers: 3 });
@@ -71,6 +75,119 @@ for (const [version, Keyv] of Object.entries({ 5: Keyv5, 6: Keyv6 })) {
     }
   });
 }
+
+test('a key that fits is stored as it is, and a watch names the others', async () => {
+  for (const handle of [kvs.text('fits/'), kvs.namespace('ordered').text('fits/')]) {
+    const fitting = 'k'.repeat(4096 - 'fits/unstorage/'.length);
+    const [before, later] = [`${fitting}k`, '\ud800'];
+    const driver = unstorageDriver(handle);
+    await handle.set(`unstorage/${fitting}`, 'old');
+    assert.equal(await driver.getItem(fitting), 'old');
+    await driver.setItem(before, '');
+    const events = [];
+    await driver.watch((event, key) => events.push([event, key]));
+    await driver.setItem(later, '');
+    await until(() => events.length === 1);
+    await driver.clear(later);
+    await until(() => events.length === 2);
+    await driver.removeItem(before);
+    await until(() => events.length === 3);
+    assert.deepEqual(events, [
+      ['update', later],
+      ['remove', later],
+      ['remove', before],
+    ]);
+    await driver.dispose();
+  }
+  const bare = rateLimitStore(kvs, { prefix: '' });
+  assert.equal((await bare.increment('')).totalHits, 1);
+});
+
+test('a time may be text, and one that is no number is not ignored', async () => {
+  const keys = kvs.text('times/');
+  const [cache, driver, limits] = [keyvStore(keys), unstorageDriver(keys), rateLimitStore(keys)];
+  await cache.set('a', '', `${HOUR_MS}`);
+  await driver.setItem('a', '', { ttl: '3600' });
+  limits.init({ windowMs: `${HOUR_MS}` });
+  assert.throws(() => limits.init({ windowMs: NaN }), { code: 'INVALID' });
+  await limits.increment(42);
+  for (const key of ['keyv//a', 'unstorage/a', 'rate-limit/42']) {
+    assert.equal(Math.round((await keys.ttl(key)) / HOUR_MS), 1);
+  }
+  await cache.set('a', '', Infinity);
+  assert.equal(await keys.ttl('keyv//a'), 0);
+  await assert.rejects(cache.set('a', '', '1h'), { code: 'INVALID' });
+  await assert.rejects(driver.setItem('a', '', { ttl: '1h' }), { code: 'INVALID' });
+});
+
+test('after a refused write Keyv has no former value, and unstorage keeps it', async () => {
+  const [cache, driver] = [keyvStore(kvs.text('large/')), unstorageDriver(kvs.text('large/'))];
+  const large = 'x'.repeat(2 ** 21);
+  const batch = (value) => numbers(300).map((at) => ({ key: `${at}`, value }));
+  await cache.setMany(batch('old'));
+  await assert.rejects(cache.setMany(batch('new').with(0, { key: '1', value: large })), {
+    code: 'TOO_LARGE',
+  });
+  await assert.rejects(cache.set('2', large), { code: 'TOO_LARGE' });
+  assert.deepEqual(await cache.getMany(['1', '2', '300']), [undefined, undefined, 'new']);
+  await driver.setItem('a', 'old');
+  await assert.rejects(driver.setItem('a', large), { code: 'TOO_LARGE' });
+  assert.equal(await driver.getItem('a'), 'old');
+});
+
+test('at a quota, reads, deletes and clears work, and Keyv has no former value', async () => {
+  for (const kind of ['hashed', 'ordered']) {
+    await kvs.admin.namespaces.create(`full-${kind}`, { kind, maxBytes: 2 ** 20 });
+    const full = kvs.namespace(`full-${kind}`);
+    const [cache, driver, limits] = [keyvStore(full), unstorageDriver(full), rateLimitStore(full)];
+    const sessions = sessionStore(full);
+    const run = (method, ...args) => promisify(sessions[method])(...args);
+    for (const key of ['a', 'b', 'c']) {
+      await cache.set(key, 'old', HOUR_MS);
+      await driver.setItem(key, 'old', { ttl: 3600 });
+      await limits.increment(key);
+      // The read below renews this session.
+      await full.set(`session/${key}`, '{}', { ttlMs: HOUR_MS });
+    }
+    await until(() =>
+      full.set('filler', 'x'.repeat(1_200_000)).then(
+        () => false,
+        ({ code }) => code === 'QUOTA_EXCEEDED',
+      ),
+    );
+    // A hashed namespace has several primaries, which learn of the quota at different times.
+    await until(() =>
+      cache.set('a', 'new').then(
+        () => false,
+        ({ code }) => code === 'QUOTA_EXCEEDED',
+      ),
+    );
+    assert.equal(await cache.get('a'), undefined);
+    assert.deepEqual(await run('get', 'a'), {});
+    await Promise.all([
+      cache.delete('b'),
+      driver.removeItem('b'),
+      limits.resetKey('b'),
+      run('destroy', 'b'),
+    ]);
+    await Promise.all([cache.clear(), driver.clear(), limits.resetAll(), run('clear')]);
+    assert.equal(await full.count(), 1);
+  }
+});
+
+test('a Fastify session without an expiry or `rolling` ends after its last use', async (t) => {
+  const app = fastify();
+  t.after(() => app.close());
+  const store = sessionStore(kvs, { prefix: 'used/', ttlMs: HOUR_MS });
+  await app.register(fastifyCookie);
+  const options = { secret: 's'.repeat(32), rolling: false, cookie: { secure: false } };
+  await app.register(fastifySession, { ...options, store });
+  app.get('/', async (request) => request.session.sessionStoreId);
+  const { body: id, cookies } = await app.inject('/');
+  await kvs.expire(`used/${id}`, HOUR_MS / 4);
+  assert.equal((await app.inject({ url: '/', cookies: { sessionId: cookies[0].value } })).body, id);
+  assert.ok((await kvs.ttl(`used/${id}`)) > HOUR_MS / 2);
+});
 
 test('wrong arguments are refused at once', () => {
   for (const adapter of [rateLimitStore, sessionStore, keyvStore, unstorageDriver]) {
