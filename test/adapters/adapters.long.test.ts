@@ -80,7 +80,7 @@ test('the adapters serve two instances of an application, also while servers are
 
 test('the adapter of Socket.IO serves real clients, also through failovers', async () => {
   const output = await node(project, ['--test-reporter=tap', 'socket-io.mjs']);
-  expect(output).toMatch(/# pass 21\n# fail 0\n/);
+  expect(output).toMatch(/# pass 27\n# fail 0\n/);
 });
 
 test('the recipes for Socket.IO, publish and subscribe, and OpenTelemetry run', async () => {

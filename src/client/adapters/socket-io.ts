@@ -8,13 +8,9 @@ import { type AnyNamespace, checkAdapter } from '../adapter-parts.js';
 import { type ArgumentCheck, FUNCTION, optional, refused } from '../arguments.js';
 import type { OrderedNamespace } from '../index.js';
 import { decode } from './socket-io/format.js';
-import {
-  KvsAdapter,
-  type Message,
-  type Shared,
-  type SocketNamespace,
-} from './socket-io/kvs-adapter.js';
+import { KvsAdapter, type Shared, type SocketNamespace } from './socket-io/kvs-adapter.js';
 import { MessageLog } from './socket-io/message-log.js';
+import type { Message } from './socket-io/recovery.js';
 
 export interface SocketIoAdapterOptions {
   /** Prefix of the keys. Servers with the same prefix exchange messages. Default: `socket.io/`. */

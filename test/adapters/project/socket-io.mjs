@@ -154,6 +154,59 @@ test('joins, events and disconnections take effect in the order of their calls',
   for (const socket of sockets) assert.deepEqual(socket.got, [1, 2, 3]);
 });
 
+for (const [name, server] of Object.entries({ with: RECOVERY, without: {} })) {
+  test(`an event reaches the sockets of the time of its call, ${name} recovery`, async (t) => {
+    const [io] = await start(t, { handles: [events], server });
+    const client = await visit(t, io);
+    const socket = io.of('/').sockets.get(client.id);
+    io.to('room').emit('m', 'early');
+    void socket.join('room');
+    io.to('room').emit('m', 1);
+    void socket.leave('room');
+    await assertGets(client, [1]);
+    socket.emit('m', 2);
+    io.emit('m', 3);
+    socket.disconnect(true);
+    await next(client, 'disconnect');
+    assert.deepEqual(client.got, [1, 2, 3]);
+  });
+}
+
+test('an event just before `io.close` arrives', async (t) => {
+  const [io] = await start(t, { handles: [events] });
+  const client = await visit(t, io);
+  io.emit('m', 1);
+  await Promise.all([io.close(), next(client, 'disconnect')]);
+  assert.deepEqual(client.got, [1]);
+});
+
+test('the answer of a server to fetchSockets may be larger than a message', async (t) => {
+  const [one, other] = await start(t);
+  const data = { text: '"€\u{1f600}'.repeat(150_000), bytes: Buffer.of(1) };
+  other.on('connection', (socket) => (socket.data = data));
+  for (const _ of numbers(3)) await visit(t, other);
+  const sockets = await one.timeout(60_000).fetchSockets();
+  assert.deepEqual(
+    sockets.map((socket) => socket.data),
+    [data, data, data],
+  );
+});
+
+for (const maxDisconnectionDuration of [NaN, Infinity]) {
+  test(`a session with a duration of ${maxDisconnectionDuration} is recovered`, async (t) => {
+    const [io] = await start(t, {
+      handles: [events],
+      server: { connectionStateRecovery: { maxDisconnectionDuration } },
+    });
+    const socket = await visit(t, io);
+    io.emit('m', 1);
+    await assertGets(socket, [1]);
+    const auth = await cut(io, socket);
+    io.emit('m', 2);
+    await assertGets(await visit(t, io, { auth }), [2]);
+  });
+}
+
 test('a dynamic namespace has its own events, and counts only the servers that have it', async (t) => {
   const [one, other] = await start(t, { server: { cleanupEmptyChildNamespaces: true } });
   for (const io of [one, other]) io.of(/^\/team-/);

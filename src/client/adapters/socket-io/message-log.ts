@@ -46,6 +46,12 @@ interface Target {
   readonly ttlMs: number;
 }
 
+interface SendOptions {
+  readonly target?: Target | null;
+  /** Returns the messages that stand for one that is too large. */
+  readonly split?: (line: string) => object[];
+}
+
 interface Waiting {
   readonly line: string;
   readonly bytes: number;
@@ -104,15 +110,20 @@ export class MessageLog {
     return this.#position;
   }
 
-  /** Queues a message, or the value of `target`. Reports an error if that is not possible. */
-  send(what: string, value: object, target: Target | null = null): void {
-    const refuse = (code: Code, why: string, hint: string): void =>
-      this.callbacks.onError(KvsError.ofCode(code, `${what} was dropped: ${why}`, hint));
+  /**
+   * Queues a message, or the value of `target`, and returns its stored form. Reports an error and
+   * returns null if that is not possible.
+   */
+  send(what: string, value: object, { target = null, split }: SendOptions = {}): string | null {
+    const report = (error: KvsError): null => {
+      this.callbacks.onError(error);
+      return null;
+    };
+    const refuse = (code: Code, why: string, hint: string): null =>
+      report(KvsError.ofCode(code, `${what} was dropped: ${why}`, hint));
     if (this.#stop.signal.aborted) {
       const why = `${what} was dropped: the adapter is closed`;
-      return this.callbacks.onError(
-        KvsError.ofProcess('CLOSED', why, 'create a new Socket.IO server'),
-      );
+      return report(KvsError.ofProcess('CLOSED', why, 'create a new Socket.IO server'));
     }
     let line: string;
     try {
@@ -123,6 +134,8 @@ export class MessageLog {
     }
     const bytes = Buffer.byteLength(line) + 1;
     if (bytes > BATCH_BYTES) {
+      if (split !== undefined)
+        return split(line).every((one) => this.send(what, one)) ? line : null;
       const why = `it has ${bytes} bytes; the limit is ${BATCH_BYTES}`;
       return refuse(Code.TooLarge, why, 'send it in parts, or send a reference to it');
     }
@@ -134,6 +147,7 @@ export class MessageLog {
     }
     this.#queueBytes += bytes;
     if (this.#queue.push({ line, bytes, target }) === 1) this.#notify();
+    return line;
   }
 
   /** Lets other servers count this one in a group, or ends that. */

@@ -17,13 +17,19 @@ const RESTORE_MS = 10_000;
 const PID = /^[\w-]{1,64}$/;
 const OFFSET = /^([1-9]\d{0,19})-\w{1,64}$/;
 
+/** A message of the log. `number`: that of a `Flight`. `to`: the adapter that awaits a response. */
+export type Message = ClusterMessage & { readonly number?: number; readonly to?: string };
+
+/** The adapter of a socket, and the number of its last broadcast, if that was still in flight. */
+export type LastSent = readonly [uid?: string, number?: number];
+
 /** The rooms of a socket, each with the position of the log at which it joined. */
-type Rooms = Map<string, bigint>;
+type Rooms = Map<string, readonly [position: bigint, ...LastSent]>;
 
 /** Its positions are decimal strings, because JSON has no bigint. */
 interface StoredSession {
   readonly sid: string;
-  readonly rooms: (readonly [string, string])[];
+  readonly rooms: (readonly [room: string, position: string, ...LastSent])[];
   readonly data: unknown;
   /** The position of the log at the disconnection. */
   readonly end: string;
@@ -55,10 +61,10 @@ export class Recovery {
     private readonly sessions: string,
   ) {}
 
-  join(sid: string, added: Iterable<string>): void {
+  join(sid: string, added: Iterable<string>, sent: LastSent): void {
     const rooms: Rooms = this.#rooms.get(sid) ?? new Map(this.#returning.get(sid)?.rooms);
     this.#rooms.set(sid, rooms);
-    for (const room of added) if (!rooms.has(room)) rooms.set(room, this.log.position);
+    for (const room of added) if (!rooms.has(room)) rooms.set(room, [this.log.position, ...sent]);
   }
 
   leave(sid: string, room: string): void {
@@ -71,10 +77,13 @@ export class Recovery {
   }
 
   persist({ sid, pid, data }: Omit<Session, 'missedPackets'>, ttlMs: number): void {
-    const rooms = Array.from(this.#rooms.get(sid) ?? [], ([room, at]) => [room, `${at}`] as const);
+    const rooms = Array.from(this.#rooms.get(sid) ?? [], ([room, [at, ...sent]]) => {
+      return [room, `${at}`, ...sent] as const;
+    });
     const stored: StoredSession = { sid, rooms, data, end: `${this.log.position}` };
-    const target = { key: this.sessions + pid, ttlMs: wholeMs(Math.max(1, ttlMs)) };
-    this.log.send(`the session of the socket ${sid}`, stored, target);
+    // With the built-in adapter, a session does not expire if its duration is NaN or undefined.
+    const target = { key: this.sessions + pid, ttlMs: wholeMs(ttlMs) || wholeMs(Infinity) };
+    this.log.send(`the session of the socket ${sid}`, stored, { target });
   }
 
   /** Returns null unless it has all missed events. Both arguments come from the client. */
@@ -118,9 +127,11 @@ export class Recovery {
     const entry = (await this.keys.transact(take, { signal })).results[0]?.[0];
     if (entry === undefined) return null;
     const { sid, data, end, rooms: joined } = decode<StoredSession>(entry.value);
-    const rooms = new Map(joined.map(([room, at]) => [room, BigInt(at)]));
+    const rooms: Rooms = new Map(
+      joined.map(([room, at, ...sent]) => [room, [BigInt(at), ...sent]]),
+    );
     const from = BigInt(OFFSET.exec(offset)![1]!);
-    if (from <= (rooms.get(sid) ?? Infinity) || from > BigInt(end)) return null;
+    if (from <= (rooms.get(sid)?.[0] ?? Infinity) || from > BigInt(end)) return null;
     await this.log.reached(from, signal);
 
     // The replay ends exactly where `onMessage` begins.
@@ -167,18 +178,16 @@ export class Recovery {
  * Returns the arguments of an event with its offset, or null if the socket must not get it again.
  * A room counts from its join, so an old offset reveals no earlier messages of the room.
  */
-function eventFor(
-  sid: string,
-  rooms: Rooms,
-  message: ClusterMessage,
-  position: bigint,
-): unknown[] | null {
+function eventFor(sid: string, rooms: Rooms, message: Message, position: bigint): unknown[] | null {
   if (message.type !== MessageType.BROADCAST) return null;
   const { opts, requestId } = message.data;
   const packet = message.data.packet as { type: number; id?: number; data: unknown[] };
   const hasAck = requestId !== undefined || packet.id !== undefined;
   if (packet.type !== EVENT || hasAck || opts.flags?.volatile !== undefined) return null;
-  const isIn = (room: string): boolean => (rooms.get(room) ?? Infinity) < position;
+  const isIn = (room: string): boolean => {
+    const [joined = Infinity, uid, last = 0] = rooms.get(room) ?? [];
+    return joined < position && (uid !== message.uid || message.number! > last);
+  };
   const isAddressed = opts.rooms.length === 0 ? isIn(sid) : opts.rooms.some(isIn);
   if (!isAddressed || opts.except.some(isIn)) return null;
   return [...packet.data, offsetOf(message, position)];
