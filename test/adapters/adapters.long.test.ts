@@ -1,7 +1,7 @@
 // The adapters and the example, from the packed files, in one project that has their peers.
 import { execFile } from 'node:child_process';
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
-import { writeFile } from 'node:fs/promises';
+import { symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
@@ -33,7 +33,8 @@ afterAll(() => rmSync(directory, { recursive: true, force: true }));
 /** Resolves to the output of a program of Node.js, which must succeed and exit by itself. */
 function node(cwd: string, args: readonly string[], url?: string): Promise<string> {
   // Without NODE_OPTIONS and the variables of Jest.
-  const env = { PATH: process.env['PATH'], TMPDIR: tmpdir(), NO_COLOR: '1', KVS_URL: url };
+  const { PATH, PROPERTY_SEED } = process.env;
+  const env = { PATH, PROPERTY_SEED, TMPDIR: tmpdir(), NO_COLOR: '1', KVS_URL: url };
   return new Promise((resolve, reject) => {
     execFile(process.execPath, args, { cwd, env, timeout: 240_000 }, (error, stdout) => {
       if (error === null) resolve(stdout);
@@ -81,6 +82,12 @@ test('the adapters serve two instances of an application, also while servers are
 test('the adapter of Socket.IO serves real clients, also through failovers', async () => {
   const output = await node(project, ['--test-reporter=tap', 'socket-io.mjs']);
   expect(output).toMatch(/# pass 27\n# fail 0\n/);
+});
+
+test("the adapters agree with their packages' own stores", async () => {
+  await symlink(join(ROOT, 'node_modules/fast-check'), join(project, 'node_modules/fast-check'));
+  const output = await node(project, ['--test-reporter=tap', 'differential.mjs']);
+  expect(output).toMatch(/# pass 8\n# fail 0\n/);
 });
 
 test('the recipes for Socket.IO, publish and subscribe, and OpenTelemetry run', async () => {
