@@ -145,18 +145,20 @@ const cleared = defined(
   either(ranged(fields<object>({ ...PLACE, all: IS_SET })), 'all', Object.keys(PLACE)),
   FOR_ALL,
 );
-/** `{ prefix: tenant }` has no bound if the variable is empty. */
+/** `{ prefix: tenant }` and `{ start, end }` lose a bound if a variable is empty. */
 export const CLEARED: ArgumentCheck = (value) => {
   const problem = cleared(value);
   if (problem !== null) return problem;
   const { all = false, ...bounds } = value as { readonly all?: boolean };
-  if (all || !Object.values(bounds).every(isEmpty)) return null;
-  return {
-    path: '',
-    is: 'would cover all keys',
-    accepted: 'a prefix, a start or an end',
-    hint: FOR_ALL,
-  };
+  if (all) return null;
+  if (Object.values(bounds).every(isEmpty)) {
+    const accepted = 'a prefix, a start or an end';
+    return { path: '', is: 'would cover all keys', accepted, hint: FOR_ALL };
+  }
+  const [name] = Object.entries(bounds).find(([, bound]) => isEmpty(bound)) ?? [];
+  if (name === undefined) return null;
+  const hint = 'to delete without this bound, leave the field out';
+  return { path: `.${name}`, is: 'is empty', accepted: 'a key', hint };
 };
 
 export const SCAN_OPTIONS = fields<ScanOptions & AtRevision>({

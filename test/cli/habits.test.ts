@@ -78,6 +78,9 @@ test.each([
   [['clear']],
   [['clear', '']],
   [['clear', '--start', '']],
+  [['clear', '--start', 'a', '--end', '']],
+  [['clear', '--start', '', '--end', 'b']],
+  [['clear', '--start', '--end=b']],
   [['clear', 'a', '--all']],
   [['del', '--prefix', 'a', '']],
 ])('%j deletes nothing', async (argv) => {

@@ -107,8 +107,10 @@ test.each([
   { prefix: '' },
   { prefix: Buffer.alloc(0) },
   { start: '', end: '' },
+  { start: 'a', end: '' },
+  { start: Buffer.alloc(0), end: 'b' },
   { all: false },
-])('neither clear nor deleteAll takes %j for all keys', async (given) => {
+])('neither clear nor deleteAll takes %j for a range without a bound', async (given) => {
   const [{ config, requests }, range] = [ordered(), given as { prefix: string }];
   await expect(config.clear(range)).rejects.toMatchObject({ code: 'INVALID' });
   const deleting = config.transact({ do: [{ deleteAll: range }] });

@@ -1,4 +1,4 @@
-import type { Bytes } from '../../client/index.js';
+import type { Range } from '../../client/index.js';
 import type { Session } from './session.js';
 import { CommandError } from '../exit-code.js';
 
@@ -9,11 +9,7 @@ export interface RangeOptions {
 }
 
 /** Returns the keys that a prefix, or `--start` and `--end`, select. Refuses an empty range. */
-export function rangeOf(
-  session: Session,
-  prefix: string,
-  options: RangeOptions,
-): { prefix: Bytes } | { start: Bytes; end: Bytes } {
+export function rangeOf(session: Session, prefix: string, options: RangeOptions): Range {
   if ((options.start ?? options.end) === undefined) return { prefix: session.key(prefix) };
   if (prefix !== '') {
     throw CommandError.usage(
@@ -26,5 +22,5 @@ export function rangeOf(
   if (end.length > 0 && Buffer.from(start).compare(Buffer.from(end)) >= 0) {
     throw CommandError.usage('no key can be in this range', 'name a --start that is before --end');
   }
-  return { start, end };
+  return { ...(start.length > 0 && { start }), ...(end.length > 0 && { end }) };
 }

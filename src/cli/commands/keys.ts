@@ -158,14 +158,19 @@ export async function clear(
   prefix: string,
   options: ClearOptions,
 ): Promise<void> {
-  const { all = false, start = '', end = '' } = options;
+  const { all = false, start, end } = options;
   const range = rangeOf(session, prefix, options);
-  // An unset variable of a script must not delete all keys.
-  if (!all && prefix + start + end === '') {
+  const isBounded = prefix !== '' || (start ?? end) !== undefined;
+  // An unset variable of a script must not widen the range.
+  if (start === '' || end === '') {
+    const hint = 'to delete without this bound, leave the option out';
+    throw CommandError.usage('--start or --end is empty, so nothing was deleted', hint);
+  }
+  if (!all && !isBounded) {
     const hint = 'name a prefix, or delete all keys of the namespace with `clear --all`';
     throw CommandError.usage('no prefix is given, so nothing was deleted', hint);
   }
-  if (all && prefix + start + end !== '') {
+  if (all && isBounded) {
     throw CommandError.usage(
       '--all cannot be combined with a prefix, --start or --end',
       'leave one of them out',

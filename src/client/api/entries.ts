@@ -50,7 +50,7 @@ export interface Range {
   readonly prefix?: Bytes | undefined;
   /** Default: from the first key on. */
   readonly start?: Bytes | undefined;
-  /** Default, or if empty: up to the last key. */
+  /** Default, or if empty: up to the last key. A deletion refuses an empty bound. */
   readonly end?: Bytes | undefined;
   /** Exactly this key. It cannot be combined with the other fields. */
   readonly key?: Bytes;

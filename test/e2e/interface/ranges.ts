@@ -151,6 +151,10 @@ export function rangeCases(stage: Stage): void {
         // The first two ranges have no bounds.
         for (const [range, all] of rangesWithKeys().slice(2)) {
           await fill(keys, EDGES);
+          if (range.end?.length === 0) {
+            expect(await failureOf(keys.clear(range, options))).toMatchObject({ code: 'INVALID' });
+            continue;
+          }
           expect(await keys.clear(range, options)).toStrictEqual({ deleted: all.length });
           expect(await inParts(keys, {}, {})).toEqual(EDGES.filter((key) => !all.includes(key)));
         }
