@@ -15,8 +15,13 @@ const SHELL_SYNTAX = /^(["']).*\1$|^\s|\s$|\s#/s;
 const OF_PATH = /<(?:file|directory|place)>/;
 
 /** Completes and checks the options of a program. Call it after `argv` was parsed. */
-export async function readSettings(program: Command, argv: readonly string[]): Promise<void> {
+export async function readSettings(
+  program: Command,
+  argv: readonly string[],
+  command = program,
+): Promise<void> {
   refuseUndecoded(argv);
+  refuseSwallowed([...program.options, ...command.options], argv);
   for (const option of program.options) applyVariable(program, option);
   const { config } = program.opts<{ config?: string }>();
   if (config !== undefined) {
@@ -37,6 +42,19 @@ function refuseUndecoded(argv: readonly string[]): void {
   if (at < 0) return;
   const hint = 'give a binary key with --key-format hex, and a binary value as - (standard input)';
   throw CommandError.usage(`argument ${at + 1} is not UTF-8`, hint);
+}
+
+/** Commander takes the next flag as the value of an option, as in `--zone $UNSET --insecure`. */
+function refuseSwallowed(options: readonly Option[], argv: readonly string[]): void {
+  const named = (word = ''): Option | undefined =>
+    options.find(({ long, short }) => word === long || word === short);
+  for (const [at, word] of argv.entries()) {
+    if (word === '--') return;
+    const next = named(argv[at + 1]?.split('=')[0]);
+    if (named(word)?.required !== true || next === undefined) continue;
+    const hint = `if that is its value, write ${named(word)!.long}=VALUE`;
+    throw CommandError.usage(`${word} has no value, but is followed by ${next.long}`, hint);
+  }
 }
 
 function checkText({ long, flags }: Option, text: string): void {

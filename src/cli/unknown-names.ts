@@ -32,6 +32,7 @@ export function unknownName(program: Command, error: CommanderError): CommandErr
         isClient && AFTER_DASHES,
       );
     }
+    if (options.includes(name)) return refusal(`the switch ${name} takes no value`);
     const advice = optionLike(name, options) ?? adviceFor(name, options) ?? similar;
     const takesText = advice === undefined && command.registeredArguments.length > 0;
     return refusal(`unknown option '${name}'`, advice, takesText && AFTER_DASHES);

@@ -82,3 +82,15 @@ test.each<Sources>([
 ])('%j is refused', async (sources) => {
   await expect(read(sources)).rejects.toMatchObject({ code: 'USAGE', exitCode: 2 });
 });
+
+test.each([
+  [['--zone', '--insecure']],
+  [['--data-dir', '--certs-dir=/etc/kvs']],
+  [['--insecure', '--zone', '--machine=a']],
+])('an option without a value does not swallow the next one: %j', async (argv) => {
+  await expect(read({ argv })).rejects.toMatchObject({ code: 'USAGE' });
+});
+
+test('after "=", a value may look like an option', async () => {
+  expect(await read({ argv: ['--zone=--insecure'] })).toMatchObject({ zone: '--insecure' });
+});

@@ -103,7 +103,7 @@ export async function run(
   let text = '';
   program.configureOutput({ writeOut: (part) => void (text += part) });
   program.hook('preAction', async (_, command) => {
-    await readSettings(program, argv);
+    await readSettings(program, argv, command);
     refuseIgnoredOptions(program);
     refuseChangedProgram(command, argv);
     refuseAssignments(command, argv);
