@@ -228,6 +228,12 @@ async function refusalOf(bytes: Buffer | string, options?: FileOptions) {
 }
 
 describe('files of the public', () => {
+  test('UTF-16 in the other byte order is refused with the option', async () => {
+    const bytes = Buffer.from('\ufeffid\n1\n', 'utf16le').swap16();
+    const refusal = await refusalOf(bytes, { encoding: 'utf-16le' });
+    expect(refusal).toEqual({ code: 'BAD_FILE', text: expect.stringContaining('--encoding') });
+  });
+
   test('a byte order mark of UTF-8 contradicts another encoding', async () => {
     const refusal = await refusalOf('\ufeffname,id\nZoë,1\n', { encoding: 'windows-1252' });
     expect(refusal.code).toBe('BAD_FILE');

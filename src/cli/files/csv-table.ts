@@ -213,7 +213,8 @@ function readingOf(head: string, syntax: Options, options: FileOptions): Reading
   throw badFile(
     `row ${best.at + 1} has the cell "id", but an earlier row may be the header; ` +
       shortened(firstLineOf(head)),
-    'name the column of the keys with --key',
+    'if the rows above it are a title, add --key id; otherwise name the column of the keys with ' +
+      '--key, or the columns of a file without a header with --columns',
   );
 }
 

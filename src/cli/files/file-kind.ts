@@ -71,6 +71,9 @@ export function kindOf(head: Buffer, options: FileOptions): { format: Format; te
   if (head.toString('utf8', 0, 3) === '\ufeff' && text !== decoderOf({})(head)) {
     throw badFile('the file begins with the byte order mark of UTF-8', 'leave out --encoding');
   }
+  if (text.startsWith('\ufffe')) {
+    throw badFile('the file has the other byte order', 'swap --encoding utf-16le and utf-16be');
+  }
   if (text.includes('\0')) {
     throw badFile('the file is not text', 'if it is UTF-16, add --encoding utf-16le');
   }

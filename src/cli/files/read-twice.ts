@@ -1,24 +1,30 @@
 // `import` and `restore` check all of their input before they write, so they read it twice.
-import { type FileHandle, mkdtemp, open, rm, writeFile } from 'node:fs/promises';
+import { type FileHandle, mkdtemp, open, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
+import { CommandError, Exit } from '../exit-code.js';
+
 /** Copies a stream into a file in `TMPDIR`, which disappears when it is closed. */
 export async function copyOf(stream: AsyncIterable<Uint8Array>): Promise<FileHandle> {
-  const directory = await mkdtemp(join(tmpdir(), 'kvs-input-'));
+  const directory = await mkdtemp(join(tmpdir(), 'kvs-input-')).catch(refuseDirectory);
   // Without a name, the file disappears when this process exits in any way.
   const file = await open(join(directory, 'copy'), 'wx+', 0o600).finally(() =>
     rm(directory, { recursive: true }),
   );
   try {
-    await writeFile(file, stream);
+    for await (const chunk of stream) await file.appendFile(chunk).catch(refuseDirectory);
     return file;
   } catch (error) {
     await file.close();
-    throw (error as NodeJS.ErrnoException).syscall === 'write'
-      ? Object.assign(error as Error, { path: tmpdir() })
-      : error;
+    throw error;
   }
+}
+
+function refuseDirectory({ code }: NodeJS.ErrnoException): never {
+  const what = `the input cannot be copied to ${tmpdir()}: ${code}`;
+  const hint = 'set TMPDIR to a writable directory with space for it, or name a regular file';
+  throw new CommandError(code === 'ENOSPC' ? 'DISK_FULL' : 'FILE', what, hint, Exit.Refused);
 }
 
 /** Yields a file from its start. Unlike a stream, it leaves the file open if it is abandoned. */
