@@ -255,7 +255,12 @@ const ACTION: ArgumentCheck = (value) => {
 function transactionWith(compare: ArgumentCheck): ArgumentCheck {
   const conditions = optional(listOf(conditionWith(compare)));
   return defined(
-    fields<Transaction>({ if: conditions, do: listOf(ACTION), else: optional(listOf(ACTION)) }),
+    fields<Transaction>({
+      if: conditions,
+      do: listOf(ACTION),
+      else: optional(listOf(ACTION)),
+      reservePercent: optional(whole(0, 100)),
+    }),
     'to write without conditions, leave the field out',
     ['if'],
   );

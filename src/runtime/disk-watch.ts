@@ -39,6 +39,13 @@ export class DiskWatch {
     return this.level === 'none';
   }
 
+  /** The part of the reserve that is free. The reserve is the upper half of the limit. */
+  get freeReservePercent(): number {
+    const freeBytes = (this.space?.freeBytes ?? 0) - this.extraBytes;
+    const part = (2 * freeBytes) / this.limitBytes - 1;
+    return Math.floor(100 * Math.min(Math.max(part, 0), 1)) || 0;
+  }
+
   stop(): void {
     this.isStopped = true;
   }

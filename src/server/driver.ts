@@ -217,9 +217,10 @@ export class Driver implements Outbox {
     }
   }
 
-  onDiskSpace(level: DiskSpaceLevel): void {
+  onDiskSpace(level: DiskSpaceLevel, freeReservePercent: number): void {
     const isShort = level !== 'enough';
-    this.run(() => this.machine.diskSpace.note(this.machine.self, level === 'none', isShort));
+    const { diskSpace, self } = this.machine;
+    this.run(() => diskSpace.note(self, level === 'none', isShort, freeReservePercent));
     if (isShort === this.storage.isShort) return;
     this.storage.isShort = isShort;
     // A checkpoint frees space, because it lets the write-ahead log be truncated.

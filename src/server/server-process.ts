@@ -413,7 +413,7 @@ export class ServerProcess {
     driver.start();
     const { dataDir, minFreeBytes } = this.options;
     this.disk = new DiskWatch(dataDir, minFreeBytes, (level, freeBytes) => {
-      driver.onDiskSpace(level);
+      driver.onDiskSpace(level, this.disk!.freeReservePercent);
       this.onDiskSpace(level, freeBytes);
     });
     this.disk.extraFor = (freeBytes) => this.storage.extraFreeBytes(freeBytes, minFreeBytes);
@@ -428,6 +428,7 @@ export class ServerProcess {
     const lookBytes = LOOK_SHARE * this.options.minFreeBytes;
     disk.onLook = (freeBytes, extraBytes) => {
       machine.diskSpace.isTight = storage.isTight(freeBytes - extraBytes);
+      if (disk.isFull) driver.onDiskSpace('none', disk.freeReservePercent);
       const mayWait = machine.ticks.isResting && !storage.isShort;
       if (mayWait && machine.now - adjustedMs < RESERVE_MS) return;
       adjustedMs = machine.now;

@@ -217,6 +217,7 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
         paged,
         bare,
         stepwise: isStepwise,
+        reservePercent: ordered.reservePercent ?? 0,
       };
       return { request: { $case: 'transact', value } };
     }
@@ -271,6 +272,7 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
       return readFromWire(asked.value);
     case 'transact': {
       const { under, nested, paged: isPaged, bare: isBare, stepwise: isStepwise } = asked.value;
+      const { reservePercent } = asked.value;
       return {
         type: 'transact',
         ...branchesFromWire(asked.value, [...nested]),
@@ -278,6 +280,7 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
         ...(isPaged && { isPaged }),
         ...(isBare && { isBare }),
         ...(isStepwise && { isStepwise }),
+        ...(reservePercent > 0 && { reservePercent }),
       };
     }
     case 'changes': {

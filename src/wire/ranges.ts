@@ -337,6 +337,7 @@ const OPERATIONS = {
   OrderedTransaction: {
     ...BRANCHES,
     nested: many(LIMITS.nestedTransactions, null, Code.TooManySteps),
+    reservePercent: whole(0, 100),
   },
   OrderedWatch: { after: NUMBER, waitMs: WAIT, within: many(LIMITS.watchedRanges) },
   HashedWatch: { after: NUMBER, epoch: EPOCH, waitMs: WAIT, log: LOG, server: SERVER_OR_NONE },
@@ -611,7 +612,7 @@ const PEERS = {
     clockMs: NUMBER,
   },
   Beacon: { epoch: EPOCH, sentMs: TIME },
-  BeaconAnswer: { epoch: EPOCH, sentMs: TIME, wallMs: TIME },
+  BeaconAnswer: { epoch: EPOCH, sentMs: TIME, wallMs: TIME, freeReservePercent: whole(0, 100) },
   TermsRequest: { bucket: BUCKET, epoch: EPOCH },
   TermsAnswer: { bucket: BUCKET, terms: TERMS },
   Pulse: { sentMs: TIME },

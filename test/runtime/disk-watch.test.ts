@@ -18,3 +18,14 @@ test('free space is counted in fragments, also where blocks are larger', async (
   expect(watch.space).toEqual({ freeBytes: 100 * MIB, sizeBytes: 1024 * MIB });
   expect(await freeBytesAt('.')).toBe(100 * MIB);
 });
+
+test.each([
+  [50, 100],
+  [125, 60],
+  [256, 0],
+])('with a limit of %d MiB, 100 MiB are %d %% of the reserve', async (limit, percent) => {
+  const { promise: level, resolve } = Promise.withResolvers();
+  const watch = new DiskWatch('.', limit * MIB, resolve);
+  await level;
+  expect(watch.freeReservePercent).toBe(percent);
+});

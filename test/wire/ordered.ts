@@ -86,6 +86,7 @@ export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
     success: some(step),
     isBare: fc.constant(true),
     isStepwise: fc.constant(true),
+    reservePercent: fc.integer({ min: 1, max: 100 }),
     failure: fc.constant([]),
   }),
 );

@@ -459,6 +459,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     sentMs,
     isFull: flag,
     isShort: flag,
+    freeReservePercent: fc.nat(100),
     wallMs: sentMs,
   }),
   termsRequest: of('termsRequest', { bucket: few, epoch }),

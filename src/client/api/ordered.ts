@@ -170,6 +170,12 @@ export interface Transaction<V = Buffer> {
   readonly do: readonly Action<V>[];
   /** The steps that run otherwise. */
   readonly else?: readonly Action<V>[] | undefined;
+  /**
+   * For a transaction that works data off, but has to write for that. At a quota or on a full disk,
+   * it is accepted until this percentage of a reserve is in use. From 0, the default, to 100. While
+   * space is short, such transactions also shorten the namespace's history to 5 s.
+   */
+  readonly reservePercent?: number | undefined;
 }
 
 /** An entry with the other fields that conditions compare. */

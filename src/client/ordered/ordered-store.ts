@@ -75,7 +75,9 @@ export interface Answered extends Result {
 }
 
 /** A transaction without its empty parts. */
-type Parts = Partial<Pick<TransactRequest, 'conditions' | 'failure' | 'isBare'>> & {
+type Parts = Partial<
+  Pick<TransactRequest, 'conditions' | 'failure' | 'isBare' | 'reservePercent'>
+> & {
   readonly success: readonly Step[];
 };
 
@@ -299,13 +301,14 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
   }
 
   transact(parts: Parts, options: Fenced): Promise<Answered> {
-    const { conditions = [], success, failure = [], isBare } = parts;
+    const { conditions = [], success, failure = [], isBare, reservePercent } = parts;
     const request = {
       type: 'transact',
       conditions,
       success,
       failure,
       ...(isBare && { isBare }),
+      ...(reservePercent && { reservePercent }),
     } as const;
     const { under } = options;
     if (under === undefined) return this.ask(request, options);

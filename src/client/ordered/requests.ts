@@ -39,7 +39,15 @@ export function requestOf(
   const conditions = (transaction.if ?? []).flatMap((condition, at) => {
     return comparisonsOf(condition, format, `transaction.if[${at}].value`);
   });
-  return { type: 'transact', conditions, success: stepsOf('do'), failure: stepsOf('else') };
+  const { reservePercent = 0 } = transaction;
+  const [success, failure] = [stepsOf('do'), stepsOf('else')];
+  return {
+    type: 'transact',
+    conditions,
+    success,
+    failure,
+    ...(reservePercent > 0 && { reservePercent }),
+  };
 }
 
 /** `name`: that of the value in an error. */

@@ -10,11 +10,17 @@ export class FullDisks {
   /** With the bytes that each was allowed since it became full. */
   private readonly full = new Map<Ordinal, number>();
   private readonly short = new Set<Ordinal>();
+  private readonly freeReserves = new Map<Ordinal, number>();
 
   constructor(private readonly host: { readonly settings: { readonly chunkBytes: number } }) {}
 
-  /** `server` has reported the state of its own disk. */
-  note(server: Ordinal, isFull: boolean, isShort = isFull): void {
+  /**
+   * `server` has reported the state of its own disk. The reserve is the space that a full disk
+   * keeps for deletes, and for the transactions that ask for it.
+   */
+  note(server: Ordinal, isFull: boolean, isShort = isFull, freeReservePercent = 0): void {
+    if (isFull) this.freeReserves.set(server, freeReservePercent);
+    else this.freeReserves.delete(server);
     if (isFull) this.full.set(server, this.full.get(server) ?? 0);
     else this.full.delete(server);
     if (isShort) this.short.add(server);
@@ -35,6 +41,10 @@ export class FullDisks {
 
   isFull(server: Ordinal): boolean {
     return this.full.has(server);
+  }
+
+  freeReservePercent(server: Ordinal): number {
+    return this.freeReserves.get(server) ?? 100;
   }
 
   /**
@@ -58,9 +68,11 @@ export class FullDisks {
     return this.full.size > 0;
   }
 
-  /** Why `servers` cannot take more data together; '' when they can. */
-  objectionTo(servers: readonly Ordinal[]): string {
-    const full = servers.find((server) => this.full.has(server));
+  /** Why `servers` cannot take more data, also with that part of their reserves; '' if they can. */
+  objectionTo(servers: readonly Ordinal[], reservePercent = 0): string {
+    const full = servers.find((server) => {
+      return this.full.has(server) && this.freeReservePercent(server) + reservePercent <= 100;
+    });
     return full === undefined ? '' : `the disk of server ${full} is nearly full`;
   }
 }

@@ -226,6 +226,8 @@ export type OrderedRequest =
       readonly isBare?: boolean;
       /** Watchers receive the changes of each step, as in etcd: see `Change.versions`. */
       readonly isStepwise?: boolean;
+      /** The part of the reserve beyond a quota or a full disk that it may use. Default: 0. */
+      readonly reservePercent?: number;
     })
   /**
    * Returns the transactions after a revision that changed keys of the range; waits for one. If
@@ -473,6 +475,11 @@ export function onlyKeyOf({ start, end }: KeyRange): Key | null {
   return end.length === start.length + 1 && end.endsWith('\0') && end.startsWith(start)
     ? start
     : null;
+}
+
+/** Returns the part of the reserve that a request may use, in percent. */
+export function reservePercentOf(request: OrderedRequest | null): number {
+  return (request?.type === 'transact' && request.reservePercent) || 0;
 }
 
 /** Returns the values that a request may add to the namespace. */

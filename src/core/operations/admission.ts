@@ -3,7 +3,7 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { OperationKind, Gate, isRead, TRAITS } from '../common/operation-kinds.js';
 import { changesOf, keepsValue, type Operation, OUT_OF_ORDER } from '../common/operation.js';
-import { putsOf, type Space } from '../common/ordered.js';
+import { putsOf, reservePercentOf, type Space } from '../common/ordered.js';
 import type { HashedRecords } from '../hashed/hashed-records.js';
 import type { ReplacedValues } from '../hashed/replaced-values.js';
 import { isForOrdered, type OrderedSpaces } from '../ordered/ordered-spaces.js';
@@ -287,9 +287,9 @@ export class Admission implements Gates {
     return isFull && keepsValue(operation) ? awaitCommit(last, 'again') : PROCEED;
   }
 
-  /** While the disk of a replica is nearly full, only writes that store nothing proceed. */
+  /** While the disk of a replica is nearly full, a write needs its reserve, or stores nothing. */
   private freeSpace(operation: Operation): Verdict {
-    const why = this.primary.lackOfSpace;
+    const why = this.primary.lackOfSpace(reservePercentOf(operation.ordered));
     return why !== '' && storesData(operation) ? refuse(Code.DiskFull, why) : PROCEED;
   }
 

@@ -62,7 +62,7 @@ export class OrderedAccess implements OrderedLog {
   }
 
   get isDiskFull(): boolean {
-    return this.primary.lackOfSpace !== '';
+    return this.primary.lackOfSpace() !== '';
   }
 
   get isDiskShort(): boolean {

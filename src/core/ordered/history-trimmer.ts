@@ -47,6 +47,11 @@ const PART = 1 / 8;
 export const OVERDRAFT = { bytes: 4 * 1024 ** 3, quotaPart: 3 / 4 };
 /** On a full disk, deletes may add this much to the history, and large deletes as much again. */
 const SPARE_BYTES = 8 * 1024 * 1024;
+/**
+ * For `forMs` after a transaction that may use the reserve, the history lasts only `keptMs` while
+ * space is short. That is long enough for watches that keep up.
+ */
+const GIVING_WAY = { forMs: 60_000, keptMs: 5000 } as const;
 /** The effects that leave a row outside of their block. */
 const ALL_ROWS = Effect.Deletes | Effect.ReplacesLarge;
 
@@ -65,6 +70,8 @@ export class HistoryTrimmer {
   private readonly whenFull = new Map<Key, { readonly historyBytes: number; partBytes: number }>();
   /** For each namespace: the lowest revisions that were held since `sinceMs`, and just before. */
   private readonly holds = new Map<Key, { sinceMs: number; lowest: Revision; earlier: Revision }>();
+  /** For each namespace: the time until which its history gives way. See `GIVING_WAY`. */
+  private readonly givesWayMs = new Map<Key, number>();
   /** For each namespace, the last part that is known to have no values. */
   private readonly stripped = new Map<Key, number>();
   /** For each namespace whose next blocks were looked for on a slow disk. */
@@ -110,6 +117,18 @@ export class HistoryTrimmer {
     return now < this.knowsHoldsMs ? 0 : lowest;
   }
 
+  /** Call for a write that may use the reserve, because its deletes free nothing otherwise. */
+  giveWay({ prefix }: Space): void {
+    this.givesWayMs.set(prefix, this.host.now + GIVING_WAY.forMs);
+  }
+
+  /** Returns the time of the oldest transaction that the history keeps now, wall-clock ms. */
+  private oldestMs({ prefix, historyMs }: KeptSpace): number {
+    const { now, wallMs } = this.host;
+    const givesWay = now < (this.givesWayMs.get(prefix) ?? 0) && this.isSpaceShort(prefix);
+    return wallMs - (givesWay ? Math.min(historyMs, GIVING_WAY.keptMs) : historyMs);
+  }
+
   /** True well before writes are refused, so that a reader does not cause that (R2). */
   private isSpaceShort(prefix: Key): boolean {
     return (
@@ -148,6 +167,7 @@ export class HistoryTrimmer {
     const state = rows.stateOf(space, false);
     const isTooLarge = this.isTooLarge(space, state);
     const read = (name: string) => rows.peekCommitted(space, name);
+    const oldestMs = this.oldestMs(space);
     let [last, bytes, blocks] = [state.trimmed, 0, 0];
     const cold = (): NeededRow[] => {
       const names = [blockRow(state.block)];
@@ -157,7 +177,7 @@ export class HistoryTrimmer {
           const block = read(blockRow(first));
           if (block === null) return;
           const { count, lastMs } = summaryOf(block);
-          const isOld = lastMs < this.host.wallMs - space.historyMs;
+          const isOld = lastMs < oldestMs;
           if (first > state.compacted && !isOld && !isTooLarge) return;
           for (const { name } of changesWith(block, Effect.Deletes)) names.push(deletedRow(name));
           last = first - 1 + count;
@@ -186,6 +206,7 @@ export class HistoryTrimmer {
     this.nextMs.delete(prefix);
     this.whenFull.delete(prefix);
     this.holds.delete(prefix);
+    this.givesWayMs.delete(prefix);
     this.stripped.delete(prefix);
     this.fetches.delete(prefix);
   }
@@ -214,7 +235,7 @@ export class HistoryTrimmer {
     const state = rows.stateOf(space, false);
     const { block: growing } = rows.stateOf(space, true);
     const isGrowing = rows.pendingIn(space) > 0;
-    const held = this.heldIn(space);
+    const [held, oldestMs] = [this.heldIn(space), this.oldestMs(space)];
     const removed: EntryWrite[] = [];
     const remove = (first: Revision): void => {
       if (first > 0) removed.push({ key: blockRow(first), value: null });
@@ -234,7 +255,7 @@ export class HistoryTrimmer {
       if (block === null) break;
       const { count, lastMs } = summaryOf(block);
       const last = first - 1 + count;
-      const isOld = lastMs < this.host.wallMs - space.historyMs;
+      const isOld = lastMs < oldestMs;
       if (stays(last, last > next.compacted && !isOld)) break;
       remove(next.kept);
       removedBytes += block.length;

@@ -141,6 +141,8 @@ export interface BeaconAnswer {
   readonly isFull: boolean;
   /** See `FullDisks.isShort`. */
   readonly isShort: boolean;
+  /** See `FullDisks.note`. */
+  readonly freeReservePercent: number;
   /** The sender's own wall clock, ms since 1970; 0: unknown. See `WallClock`. */
   readonly wallMs: number;
 }

@@ -42,7 +42,8 @@ export class BeaconSender {
   answerTo({ sentMs }: Beacon): BeaconAnswer {
     const { view, diskSpace, self, ownWallMs: wallMs } = this.host;
     const [isFull, isShort] = [diskSpace.isFull(self), diskSpace.isShort(self)];
-    return { type: 'beaconAnswer', epoch: view.epoch, sentMs, isFull, isShort, wallMs };
+    const disk = { isFull, isShort, freeReservePercent: diskSpace.freeReservePercent(self) };
+    return { type: 'beaconAnswer', epoch: view.epoch, sentMs, wallMs, ...disk };
   }
 
   send(primaries: ReadonlySet<Primary>): void {

@@ -189,16 +189,16 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /**
    * Why writes are refused, if the disk of a replica that commits wait for is full; otherwise ''.
    */
-  get lackOfSpace(): string {
+  lackOfSpace(reservePercent = 0): string {
     const { diskSpace, self } = this.host;
     if (!diskSpace.isAnyFull) return '';
     const counted = Array.from(this.followers.values()).filter((follower) => follower.counted);
-    return diskSpace.objectionTo([self, ...counted.map(({ ordinal }) => ordinal)]);
+    return diskSpace.objectionTo([self, ...counted.map(({ ordinal }) => ordinal)], reservePercent);
   }
 
   /** Like `lackOfSpace`, but deletes are accepted on a full disk, because they free space. */
   noSpaceFor(writes: readonly { readonly value: Uint8Array | null }[]): string {
-    const lack = this.lackOfSpace;
+    const lack = this.lackOfSpace();
     return lack === '' || writes.every(({ value }) => value === null) ? '' : lack;
   }
 
@@ -598,7 +598,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       const run = this.fresh.find(({ first }) => first === next) ?? this.runFrom(next);
       // Sends nothing to a learner whose disk is full. The exception is when another full disk
       // limits the log to deletes, because deletes free the learner's space, too.
-      if (!follower.counted && this.lackOfSpace === '' && !this.catchUp.fits(follower, run)) return;
+      if (!follower.counted && this.lackOfSpace() === '' && !this.catchUp.fits(follower, run))
+        return;
       this.sendEntries(follower, run, run.last === state.last);
     }
     if (follower.next <= state.commitPoint) {

@@ -257,9 +257,12 @@ const TEXTS: { readonly [Kind in Problem['kind']]: Text<Problem & { kind: Kind }
       `records at log entry ${sequence}`,
   ],
 
-  'disk-full': ({ server, buckets }, w) => [
+  'disk-full': ({ server, buckets, namespace }, w) => [
     `the disk of ${w.server(server)} is nearly full`,
     buckets === 0 ? 'it gets no buckets' : `its ${buckets} buckets take only deletes`,
+    buckets > 0 &&
+      namespace !== undefined &&
+      `first compact the history of ${namespace}, the largest namespace, which deletes no keys`,
     `free up disk space${buckets === 0 ? '' : ', or delete records'}`,
   ],
   'copies-do-not-fit': shortage,

@@ -87,7 +87,8 @@ type Unreachable = Record<'isOut' | 'hasBadCertificate', boolean> &
 export type Lag = { reporter: Ordinal; lagMs: number; othersMs: number };
 
 type Resources =
-  | Of<'disk-full', Server & Buckets>
+  // `namespace`: the largest one, if it has a history.
+  | Of<'disk-full', Server & Buckets & { namespace?: string }>
   | Of<'move-lacks-space', Shortage>
   | Of<'loss-irreparable', Shortage & { lost: Ordinal }>
   // `weight` would even out the disks; 0 if none would.

@@ -3,7 +3,7 @@ import { Code } from '../common/codes.js';
 import type { Key, Ordinal } from '../common/ids.js';
 import { changesOf, ConditionKind, type Operation, sizeOf } from '../common/operation.js';
 import { OperationKind } from '../common/operation-kinds.js';
-import { type OrderedRequest, putsOf } from '../common/ordered.js';
+import { type OrderedRequest, putsOf, reservePercentOf } from '../common/ordered.js';
 import { sizeText } from '../common/size-text.js';
 import type { Entry } from '../protocol/entry.js';
 import type { LogSize, SizeAck, SizeReport } from '../protocol/messages.js';
@@ -36,6 +36,11 @@ const FIRST_REPORT_MS = 2 * REPORT_MS;
 const SLACK = 0.01;
 /** Estimated bytes that a stored record takes beyond its key and value. */
 const RECORD_BYTES = 48;
+/**
+ * The reserve beyond a quota: this fraction of it, but at least `leastBytes`, of which one
+ * transaction cannot take half.
+ */
+const RESERVE = { part: 0.1, leastBytes: 8 * 1024 * 1024 } as const;
 
 /** A namespace with a quota, as this server accounts for it. */
 class Quota {
@@ -168,7 +173,8 @@ export class Quotas {
     if (operation.writes === null) {
       const quota = this.all.get(namespaceOf(operation.key));
       if (quota === undefined) return PROCEED;
-      return this.reserve(request, quota, quota.copies * growthOf(operation));
+      const bytes = quota.copies * growthOf(operation);
+      return this.reserve(request, quota, bytes, reservePercentOf(operation.ordered));
     }
     const growth = new Map<Quota, number>();
     for (const { key, value, condition } of changesOf(operation)) {
@@ -280,11 +286,13 @@ export class Quotas {
 
   /**
    * Reserves `bytes` of the quota, or returns why the write cannot proceed. A write of 0 bytes
-   * always proceeds.
+   * always proceeds. `percent`: the part of `RESERVE` that the write may use.
    */
-  private reserve(request: number, quota: Quota, bytes: number): Obstacle | null {
+  private reserve(request: number, quota: Quota, bytes: number, percent = 0): Obstacle | null {
     if (bytes > 0) {
-      const freeBytes = quota.maxBytes - this.measured(quota).bytes;
+      const extraBytes =
+        (Math.max(RESERVE.part * quota.maxBytes, RESERVE.leastBytes) * percent) / 100;
+      const freeBytes = quota.maxBytes + extraBytes - this.measured(quota).bytes;
       if (freeBytes <= 0) return { ...refuse(Code.QuotaExceeded, refusalOf(quota)), at: NO_LOG };
       // If uncommitted writes could fill the quota, this write waits for them. It is not refused,
       // because they may overwrite existing values and add nothing to the size.

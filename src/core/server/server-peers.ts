@@ -85,12 +85,13 @@ export class ServerPeers implements Peers {
     this.onEpoch(from, beacon.epoch);
   }
 
-  onBeaconAnswer(from: Ordinal, { epoch, sentMs, isFull, isShort, wallMs }: BeaconAnswer): void {
+  onBeaconAnswer(from: Ordinal, answer: BeaconAnswer): void {
+    const { epoch, sentMs, isFull, isShort, freeReservePercent, wallMs } = answer;
     const { lease, diskSpace, view, now } = this.host;
     if (lease.answer(from, epoch, sentMs, view.epoch)) this.compareClock(from, wallMs, sentMs);
     lease.heard(from, now);
     for (const { serving } of this.parts.replicas.primaries) serving.admission.onBeaconAnswer();
-    diskSpace.note(from, isFull, isShort);
+    diskSpace.note(from, isFull, isShort, freeReservePercent);
     this.onEpoch(from, epoch);
   }
 

@@ -95,6 +95,17 @@ test('a full disk takes deletes, and no values', () => {
   expect(deleted?.code).toBe(Code.Ok);
 });
 
+test.each([1, 3])('the full disk of server %d takes values within its reserve', (server) => {
+  const cluster = ordered();
+  cluster.node(server).machine.diskSpace.note(server, true, true, 40);
+  cluster.pass(1000);
+  const codes = [60, 61].map((reservePercent) => {
+    const request = { ...transaction([put('a', '1')]), reservePercent };
+    return answerOf(cluster, 1, asked(request))?.code;
+  });
+  expect(codes).toEqual([Code.DiskFull, Code.Ok]);
+});
+
 test('under a lost lock neither branch runs, and the refusal waits until the loss is committed', () => {
   const cluster = ordered();
   cluster.run(1, asked(transaction([put('lock', '')])));

@@ -322,6 +322,10 @@ const SAMPLES: Samples = {
       'the disk of server 2 is nearly full: its 32 buckets take only deletes; free up disk space, or delete records',
     ],
     [
+      { server: 2, buckets: 32, namespace: 'bullmq' },
+      'the disk of server 2 is nearly full: its 32 buckets take only deletes; first compact the history of bullmq, the largest namespace, which deletes no keys; free up disk space, or delete records',
+    ],
+    [
       { server: 2, buckets: 0 },
       'the disk of server 2 is nearly full: it gets no buckets; free up disk space',
     ],

@@ -239,6 +239,47 @@ test('the history of an ordered namespace counts, and deletes and a compaction f
   expect(cluster.node(1).machine.quotas.usedBytes(FIRST_ORDERED)).toBeLessThan(500);
 });
 
+describe('a transaction that may use the reserve', () => {
+  const MIB = 2 ** 20;
+
+  function withQuota(maxBytes: number) {
+    const cluster = ordered();
+    const { machine } = cluster.node(1);
+    const space = { ...machine.view.namespaces.get(FIRST_ORDERED)!, maxBytes };
+    cluster.adopt({ ...machine.view, epoch: 3, namespaces: new Map([[FIRST_ORDERED, space]]) });
+    /** Writes until the quota refuses that. Returns the size of the namespace. */
+    const writeAll = (reservePercent: number, keyAt: (at: number) => string): number => {
+      const request = (at: number) => ({
+        ...transaction([put(keyAt(at), 'v'.repeat(MIB / 4))]),
+        ...(reservePercent > 0 && { reservePercent }),
+      });
+      for (let at = 0; answerOf(cluster, 1, asked(request(at)))?.code === Code.Ok;) at += 1;
+      return usedBytes();
+    };
+    const usedBytes = (): number => machine.quotas.usedBytes(FIRST_ORDERED)!;
+    return { cluster, writeAll, usedBytes };
+  }
+
+  test('is accepted until its part of the reserve is in use', () => {
+    const { writeAll } = withQuota(MIB);
+    const sizes = [0, 50, 100].map((percent) => writeAll(percent, (at) => `${percent} ${at}`));
+    expect(sizes.map((bytes) => Math.floor(bytes / MIB))).toEqual([1, 5, 9]);
+  });
+
+  test('shortens the history while space is short, which other writes never do', () => {
+    const { cluster, writeAll, usedBytes } = withQuota(2 * MIB);
+    writeAll(0, () => 'same');
+    cluster.pass(8000);
+    expect(usedBytes()).toBeGreaterThanOrEqual(2 * MIB);
+    writeAll(10, () => 'same');
+    const { revision } = stateOf(cluster);
+    cluster.pass(3000);
+    expect(stateOf(cluster).compacted).toBeLessThan(revision);
+    cluster.pass(5000);
+    expect(usedBytes()).toBeLessThan(1.5 * MIB);
+  });
+});
+
 test.each<[string, Step]>([
   ['an expire', { type: 'expire', key: 'k' }],
   ['a put', { type: 'put', key: 'k', value: new Uint8Array(0), lease: 0, keepsValue: true }],

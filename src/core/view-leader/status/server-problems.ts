@@ -54,7 +54,11 @@ export function slowServers(cluster: ClusterCondition): Problem[] {
 
 export function fullDisks(cluster: ClusterCondition): Problem[] {
   return liveReports(cluster).flatMap(([server, { isFull }]) => {
-    return isFull ? { kind: 'disk-full', server, buckets: bucketsOf(cluster, server) } : [];
+    if (!isFull) return [];
+    const [largest] = cluster.observed.namespaces.toSorted((one, other) => other.bytes - one.bytes);
+    const hasHistory = largest && namespaceNamed(cluster.view, largest.name)?.history;
+    const buckets = bucketsOf(cluster, server);
+    return { kind: 'disk-full', server, buckets, ...(hasHistory && { namespace: largest.name }) };
   });
 }
 
