@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
+import { Queue } from 'bullmq';
 
 import { withTransaction } from '../../../src/client/adapters/bullmq.js';
 import { connect } from '../../../src/client/index.js';
@@ -91,6 +92,75 @@ test.each(['rate limit', 'concurrency'])('a global %s holds for all processes', 
   const workers = numbers(4).map(() => processWith().worker(null));
   const jobs = await Promise.all(workers.map((one) => one.getNextJob('token', { block: false })));
   expect(jobs.filter(Boolean)).toHaveLength(2);
+});
+
+test('with a global concurrency of 1, the workers of two processes run jobs in order', async () => {
+  const queue = processWith().queue();
+  await queue.setGlobalConcurrency(1);
+  await queue.addBulk(jobsOf(40));
+  const [workers, ran] = [numbers(2).map(() => processWith().worker(null)), [] as unknown[]];
+  for (const at of numbers(40)) {
+    const job = await workers[at % 2]!.getNextJob('token', { block: false });
+    ran.push(job.data);
+    await job.moveToCompleted(1, 'token', false);
+  }
+  expect(ran).toEqual(numbers(40));
+});
+
+test('stalled jobs run next, in their former order and whatever their priority', async () => {
+  const app = processWith();
+  const [queue, worker] = [app.queue(), app.worker(null)];
+  await queue.addBulk(jobsOf(12).map((job) => ({ ...job, opts: { priority: 5 } })));
+  // The token 0 takes no lock.
+  for (const _ of numbers(12)) await worker.getNextJob('0');
+  await queue.add('job', 'later');
+  await worker.getBackend().moveStalledJobsToWait();
+  expect((await queue.getWaiting()).map(({ data }) => data)).toEqual([...numbers(12), 'later']);
+});
+
+test('of many jobs that are due at once, the most urgent one runs first', async () => {
+  const app = processWith();
+  const due = (data: number) => ({ timestamp: 1, delay: 1, priority: 100 - data });
+  await app.queue().addBulk(jobsOf(100).map((job) => ({ ...job, opts: due(job.data) })));
+  expect(await app.worker(null).getNextJob('token')).toMatchObject({ data: 99 });
+});
+
+test('jobs that two processes delay until the same time keep their order', async () => {
+  const [app, opts] = [processWith(), { timestamp: 1, delay: 1 }];
+  await app.queue().addBulk(jobsOf(2).map((job) => ({ ...job, opts })));
+  // Another process shares no module with this one.
+  await jest.isolateModulesAsync(async () => {
+    const { bullmqBackend } = await import('../../../src/client/adapters/bullmq.js');
+    const other = new Queue('q', { connection: {} }, bullmqBackend(stage.keys));
+    await other.add('job', 2, opts);
+    await other.close();
+  });
+  expect((await app.queue().getDelayed()).map(({ data }) => data)).toEqual(numbers(3));
+});
+
+test('large jobs that are due at once do not block their queue', async () => {
+  const app = processWith();
+  const large = { data: 'x'.repeat(900_000), opts: { timestamp: 1, delay: 1 } };
+  await app.queue().addBulk(numbers(4).map((at) => ({ name: String(at), ...large })));
+  expect(await app.worker(null).getNextJob('token')).toMatchObject({ name: '0' });
+});
+
+test('data and results count with the size of their JSON, however many quotes that has', async () => {
+  const app = processWith();
+  const [queue, events, data] = [app.queue(), app.events(), '"\\'.repeat(255_000)];
+  await events.waitUntilReady();
+  const job = await queue.add('job', data);
+  app.worker((one) => one.data === data && data.slice(0, 250_000));
+  expect(await job.waitUntilFinished(events)).toBe(data.slice(0, 250_000));
+  expect((await queue.getJob(job.id!))?.data).toBe(data);
+});
+
+test('a job whose result is too large fails at once, because its work has succeeded', async () => {
+  const app = processWith();
+  const job = await app.queue().add('job', 1, { attempts: 3 });
+  app.worker(() => 'x'.repeat(2_000_000)).on('error', () => undefined);
+  await until(() => job.isFailed());
+  expect(await app.queue().getJob(job.id!)).toMatchObject({ attemptsStarted: 1 });
 });
 
 test('a scheduler adds jobs up to its limit', async () => {

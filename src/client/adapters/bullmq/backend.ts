@@ -5,17 +5,36 @@ import type { IQueueBackend, JobJson, ParentKeyOpts, StreamReadRaw } from 'bullm
 import { Code } from '../../../core/common/codes.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
 import { add, type Added, newJob, objectionTo } from './adding.js';
+import { Reserve } from './batcher.js';
 import { performAtOnce } from './bulk.js';
-import { isOversized, notMet, refusal, Refusal, tooLarge } from './errors.js';
+import {
+  hasCode,
+  isOutOfSpace,
+  isOversized,
+  notMet,
+  refusal,
+  Refusal,
+  tooLarge,
+} from './errors.js';
 import { Events } from './events.js';
 import { Finishing } from './finishing.js';
 import type { Dependency } from './flows.js';
-import { checkedSize, emit, isLocked, type Job, keysOfJob, placeOf, readJob } from './jobs.js';
+import {
+  checkedSize,
+  emit,
+  isLocked,
+  isPrioritized,
+  type Job,
+  keysOfJob,
+  placeOf,
+  readJob,
+} from './jobs.js';
 import { below, type Keys, type Span } from './keys.js';
 import { asTexts } from './queries.js';
 import { isScheduled } from './schedulers.js';
-import { mayDiscard, type PlaceTaskType, type Task } from './tasks.js';
+import { mayDiscard, type PlaceTaskType, type Task, type TaskResult } from './tasks.js';
 import { OWN_WRITES, type OwnWrites, type Transaction } from './transaction.js';
+import { parsed } from './values.js';
 
 type AddTask = Extract<Task, { type: 'add' }>;
 
@@ -122,9 +141,11 @@ export class Backend extends Finishing implements IQueueBackend {
   }
 
   async drain(withDelayed: boolean): Promise<void> {
-    const { queue } = this;
-    const delayed = withDelayed ? [queue.ofType('delayed')] : [];
-    await this.performOn('discard', [below(queue.waiting), ...delayed]);
+    // This is the order of Redis, which decides that of the parents in other queues.
+    const types = ['wait', ...(withDelayed ? ['delayed'] : []), 'prioritized'];
+    const spans = types.map((type) => this.queue.ofType(type));
+    await this.waitUntilSettled();
+    await this.discard(() => this.tasksOn('discard', spans));
   }
 
   /** Retries all jobs, so BullMQ need not call again. */
@@ -133,21 +154,26 @@ export class Backend extends Finishing implements IQueueBackend {
     _count?: number,
     untilMs = Date.now(),
   ): Promise<number> {
-    await this.performOn('retry', [this.queue.before(state, untilMs + 1)]);
+    await this.waitUntilSettled();
+    await this.perform(this.tasksOn('retry', [this.queue.before(state, Number(untilMs) + 1)]));
     return 0;
   }
 
   /** Promotes all jobs, so BullMQ need not call again. */
   async promoteJobs(): Promise<number> {
-    await this.performOn('promote', [this.queue.ofType('delayed')]);
+    await this.waitUntilSettled();
+    await this.perform(this.tasksOn('promote', [this.queue.ofType('delayed')]));
     return 0;
   }
 
   async cleanJobsByState(state: string, untilMs: number, limit = 0): Promise<string[]> {
     await this.waitUntilSettled();
-    const results = await this.perform(this.oldJobs(state, untilMs, limit || Infinity));
-    const ids = results.filter((id) => typeof id === 'string');
-    await this.run((tx) => emit(tx, this.queue, 'cleaned', { count: ids.length }));
+    const tasks: Task[] = [];
+    for await (const task of this.oldJobs(state, untilMs, limit || Infinity)) tasks.push(task);
+    // Redis passes its lists from the last job to the first.
+    if (state === 'wait' || state === 'active') tasks.reverse();
+    const ids = (await this.discard(() => tasks)).filter((id) => typeof id === 'string');
+    await this.runInReserve((tx) => emit(tx, this.queue, 'cleaned', { count: ids.length }));
     return ids;
   }
 
@@ -196,7 +222,7 @@ export class Backend extends Finishing implements IQueueBackend {
     const events = (this.events ??= new Events(this.store.namespace, this.queue.events, onGap));
     const first = (): Promise<number> => (this.began ??= this.store.namespace.revision());
     return this.read(
-      async () => events.after(id === '$' ? `${await first()}` : id, signal),
+      async () => events.after(id === '$' ? `${await first()}` : String(id), signal),
       signal,
     );
   }
@@ -271,18 +297,38 @@ export class Backend extends Finishing implements IQueueBackend {
     return this.read(async () => undefined);
   }
 
-  /** Carries out a task for each job in some parts of the indexes. */
-  private async performOn(type: PlaceTaskType, spans: readonly Span[]): Promise<void> {
+  /** Yields a task for each job in some parts of the indexes. Ordinary jobs come last to first. */
+  private async *tasksOn(type: PlaceTaskType, spans: readonly Span[]): AsyncGenerator<Task> {
     const { store, queue } = this;
-    async function* tasks(): AsyncGenerator<Task> {
-      for (const span of spans) {
-        for await (const { key } of store.namespace.scan(span, { keysOnly: true })) {
-          yield { type, queue: queue.name, place: key };
-        }
+    for (const span of spans) {
+      const options = { keysOnly: true, reverse: span.start === queue.waiting };
+      for await (const { key } of store.namespace.scan(span, options)) {
+        yield { type, queue: queue.name, place: key };
       }
     }
-    await this.waitUntilSettled();
-    await this.perform(tasks());
+  }
+
+  /**
+   * Discards all jobs or none. If the space or the history is too short to store their list, it
+   * discards one after the other, because nothing else could free that space.
+   */
+  private async discard(tasks: () => Task[] | AsyncIterable<Task>): Promise<TaskResult[]> {
+    try {
+      return await this.perform(tasks());
+    } catch (error) {
+      if (!isOutOfSpace(error) && !hasCode(error, 'COMPACTED')) throw error;
+    }
+    const results: TaskResult[] = [];
+    for (;;) {
+      try {
+        for await (const page of pagesOf(tasks())) {
+          results.push(...(await Promise.all(page.map((task) => this.perform([task])))).flat());
+        }
+        return results;
+      } catch (error) {
+        if (!hasCode(error, 'COMPACTED')) throw error;
+      }
+    }
   }
 
   /** Yields the removal of the descendants of a job, each parent before its children. */
@@ -299,7 +345,7 @@ export class Backend extends Finishing implements IQueueBackend {
     };
     for await (const page of pagesOf(namespace.scan({ prefix: keys.children(id) }))) {
       const children = page
-        .map(({ value }) => JSON.parse(value) as Dependency)
+        .map(({ value }) => parsed<Dependency>(value))
         .filter(({ status }) => !isGentle || status === 'unprocessed');
       const areParents = await Promise.all(children.map(hasChildren));
       for (const [at, { queue, id: child }] of children.entries()) {
@@ -315,11 +361,11 @@ export class Backend extends Finishing implements IQueueBackend {
     const span =
       state === 'completed' || state === 'failed'
         ? queue.before(state, untilMs + 1)
-        : queue.ofType(state === 'paused' ? 'wait' : state);
+        : queue.ofType(state);
     const isOld = async (tx: Transaction, place: string): Promise<boolean> => {
       const job = await readJob(tx, queue, queue.idIn(place));
       if (job === null || placeOf(queue, job) !== place) return false;
-      const ms = job.finishedOn ?? job.processedOn ?? job.timestamp;
+      const ms = job.finishedOn ?? (isPrioritized(job) ? null : job.processedOn) ?? job.timestamp;
       return ms <= untilMs && mayDiscard(tx, queue, job);
     };
     let left = limit;
@@ -327,12 +373,12 @@ export class Backend extends Finishing implements IQueueBackend {
       const areOld = await Promise.all(
         page.map(({ key }) => {
           const keys = keysOfJob(queue, queue.idIn(key));
-          return store.producers.run((tx) => isOld(tx, key), { keys });
+          return store.producers.run((tx) => isOld(tx, key), { keys, reserve: Reserve.Removal });
         }),
       );
       for (const { key } of page.filter((_, at) => areOld[at])) {
         yield { type: 'discard', queue: queue.name, place: key };
-        if (--left === 0) return;
+        if (--left <= 0) return;
       }
     }
   }
@@ -340,7 +386,7 @@ export class Backend extends Finishing implements IQueueBackend {
   private async *childrenOfOtherQueues(): AsyncGenerator<Task> {
     const { queue, store } = this;
     for await (const { value } of store.namespace.scan({ prefix: queue.jobs })) {
-      const { id, parent, state } = JSON.parse(value) as Job;
+      const { id, parent, state } = parsed<Job>(value);
       if (!parent || parent.queueKey === queue.name || state === 'completed') continue;
       yield { type: 'detach', queue: queue.name, child: { id, parent } };
     }
@@ -348,7 +394,7 @@ export class Backend extends Finishing implements IQueueBackend {
 }
 
 /** Yields lists of up to 100 elements. */
-async function* pagesOf<T>(elements: AsyncIterable<T>): AsyncGenerator<T[]> {
+async function* pagesOf<T>(elements: Iterable<T> | AsyncIterable<T>): AsyncGenerator<T[]> {
   let page: T[] = [];
   for await (const element of elements) {
     if (page.push(element) < 100) continue;

@@ -6,13 +6,24 @@ import { clock, sleep } from '../../../runtime/clock.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
 import type { Condition, OrderedNamespace } from '../../index.js';
 import type { Cache } from './cache.js';
-import { isTransient } from './errors.js';
+import { isOutage, isOutOfSpace, isTransient } from './errors.js';
 import { Attempts, Transaction } from './transaction.js';
 
 /** Reads and writes through a transaction. It may run several times, so it has no other effects. */
 export type Operation<T> = (tx: Transaction) => T | Promise<T>;
 
+/**
+ * The part of the reserve beyond a quota or a full disk that an operation may use, in percent.
+ * Finished jobs can fill the part of the workers, so the removal of jobs has a larger one.
+ */
+export const Reserve = { None: 0, Work: 50, Removal: 100 } as const;
+export type Reserve = (typeof Reserve)[keyof typeof Reserve];
+
 export interface RunOptions {
+  /** Default: `None`. */
+  readonly reserve?: Reserve;
+  /** Called again and again while the operation waits for space, or long for kvs. */
+  readonly onWait?: ((error: KvsError) => void) | undefined;
   /** The operation waits through outages until this is aborted. Default: it fails like a call. */
   readonly patience?: AbortSignal | undefined;
   /** Keys that it will read. One request reads those of all operations of a batch. */
@@ -32,6 +43,8 @@ export interface Storage {
 interface Pending extends RunOptions {
   readonly operation: Operation<unknown>;
   readonly bytes: number;
+  readonly reserve: Reserve;
+  readonly sinceMs: number;
   resolve(value: unknown): void;
   reject(error: unknown): void;
 }
@@ -46,6 +59,10 @@ const OPERATION_BYTES = 512;
 const MOST_IN_BATCH = 200;
 /** Commits of a batch that may get lost before its impatient operations fail. */
 const MOST_LOST = 3;
+/** A removal waits this long for the history to free space, ms. */
+const SPACE_WAIT_MS = 30_000;
+/** A failover is shorter than this, and is not reported, ms. */
+const QUIET_MS = 10_000;
 /** A receipt is trusted for half of this time, ms. */
 const RECEIPT_TTL_MS = 2 * 3_600_000;
 
@@ -60,11 +77,7 @@ export class Batcher {
   private receipt = { key: '', version: 0 };
   private commits = 0;
 
-  constructor(
-    private readonly storage: Storage,
-    /** True for the refusals of a commit that patient operations wait through. */
-    private readonly isOutage: (error: unknown) => error is KvsError,
-  ) {
+  constructor(private readonly storage: Storage) {
     this.replaceReceipt();
   }
 
@@ -78,7 +91,8 @@ export class Batcher {
     }
     this.bytes += bytes;
     return new Promise<T>((resolve, reject) => {
-      this.queue.add({ ...options, bytes, operation, resolve, reject });
+      const [reserve, sinceMs] = [options.reserve ?? Reserve.None, clock.now()];
+      this.queue.add({ ...options, bytes, reserve, sinceMs, operation, resolve, reject });
       if (!this.isRunning) void this.drain();
     });
   }
@@ -93,7 +107,11 @@ export class Batcher {
         await this.runBatch();
         failures = 0;
       } catch (error) {
-        this.fail(this.queue, error, this.isOutage(error));
+        // The first operation was refused for lack of space. A larger reserve may still have some.
+        const [first] = this.queue;
+        const most = isOutOfSpace(error) ? first?.reserve : undefined;
+        const affected = this.queue.values().filter(({ reserve }) => reserve <= (most ?? reserve));
+        this.fail(affected, error, isOutage(error) ? error : null);
         if (this.queue.size > 0) await sleep(backoffMs(failures++, OUTAGE_PAUSE_MS));
       }
     }
@@ -106,7 +124,10 @@ export class Batcher {
     const attempts = new Attempts();
     // Later calls do not join a retry, which uses what was read before them.
     let batch: Pending[] = [];
-    for (const pending of this.queue) if (batch.push(pending) === MOST_IN_BATCH) break;
+    for (const pending of this.queue) {
+      const isAlike = pending.reserve === (batch[0] ?? pending).reserve;
+      if (!isAlike || batch.push(pending) === MOST_IN_BATCH) break;
+    }
     for (let lost = 0; batch.length > 0; batch = batch.filter((one) => this.queue.has(one))) {
       const tx = new Transaction(namespace, cache, attempts);
       const outcomes = await this.build(tx, batch);
@@ -114,9 +135,9 @@ export class Batcher {
       batch = batch.slice(0, outcomes.length - Number(isTooMany));
       if (isTooMany) continue;
       const result = await this.commit(tx, batch).catch((error: unknown) => {
-        if (this.isOutage(error)) throw error;
+        if (isOutage(error)) throw error;
         // A refusal must reach only the operation that caused it.
-        if (batch.length === 1 && attempts.isCareful) this.fail(batch, error, false);
+        if (batch.length === 1 && attempts.isCareful) this.fail(batch, error);
         batch = batch.slice(0, Math.ceil(batch.length / 2));
         attempts.isCareful = true;
       });
@@ -167,7 +188,10 @@ export class Batcher {
     }
     let answer;
     try {
-      answer = await this.storage.namespace.transact(parts);
+      answer = await this.storage.namespace.transact({
+        ...parts,
+        reservePercent: batch[0]!.reserve,
+      });
     } catch (error) {
       if (!(error instanceof KvsError) || error.outcome !== 'unknown') throw error;
       const version = hasWrites ? await this.findOutcome(name, sentMs, batch, error) : 0;
@@ -195,6 +219,7 @@ export class Batcher {
       if: [this.unchangedReceipt()],
       do: [{ set: key, value: '0', ttlMs: RECEIPT_TTL_MS }],
       else: [{ get: key }],
+      reservePercent: Reserve.Removal,
     };
     for (let failures = 0; batch.some((one) => this.queue.has(one)); failures += 1) {
       try {
@@ -204,14 +229,14 @@ export class Batcher {
         this.receipt.version = receipt.version;
         return receipt.value === name ? receipt.version : 0;
       } catch (error) {
-        if (!this.isOutage(error)) break;
-        this.fail(batch, unknown, true);
+        if (!isOutage(error)) break;
+        this.fail(batch, unknown, error);
         const why = `the call was not sent, because an earlier one got no answer: ${error.message}`;
-        this.fail(this.queue, KvsError.ofCode(Code.Unavailable, why), true);
+        this.fail(this.queue, KvsError.ofCode(Code.Unavailable, why), error);
         await sleep(backoffMs(failures, OUTAGE_PAUSE_MS), { ref: this.queue.size > 0 });
       }
     }
-    this.fail(batch, unknown, false);
+    this.fail(batch, unknown);
     this.replaceReceipt();
     return 0;
   }
@@ -226,9 +251,17 @@ export class Batcher {
     this.receipt = { key, version: 0 };
   }
 
-  private fail(operations: Iterable<Pending>, error: unknown, sparesPatient: boolean): void {
+  /** Fails operations, apart from those that wait through `outage`. */
+  private fail(
+    operations: Iterable<Pending>,
+    error: unknown,
+    outage: KvsError | null = null,
+  ): void {
     for (const pending of operations) {
-      if (!sparesPatient || pending.patience?.aborted !== false) this.settle(pending, { error });
+      if (outage === null || !waitsThrough(pending, outage)) this.settle(pending, { error });
+      else if (isOutOfSpace(outage) || clock.now() - pending.sinceMs >= QUIET_MS) {
+        pending.onWait?.(outage);
+      }
     }
   }
 
@@ -238,4 +271,12 @@ export class Batcher {
     if ('error' in outcome) pending.reject(outcome.error);
     else pending.resolve(outcome.value);
   }
+}
+
+/** An operation without a reserve never waits for space, because removals would wait behind it. */
+function waitsThrough({ patience, reserve, sinceMs }: Pending, outage: KvsError): boolean {
+  const isPatient = patience?.aborted === false;
+  if (outage.retryable) return isPatient;
+  if (isPatient) return reserve !== Reserve.None;
+  return reserve === Reserve.Removal && clock.now() - sinceMs < SPACE_WAIT_MS;
 }

@@ -12,12 +12,14 @@ import { randomBytes } from 'node:crypto';
 
 import { Code } from '../../../core/common/codes.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
-import { isOversized } from './errors.js';
+import { type Operation, Reserve } from './batcher.js';
+import { hasCode, isOutOfSpace, isOversized } from './errors.js';
 import { below, type Keys } from './keys.js';
 import type { Store } from './store.js';
 import {
   advance,
   isDone,
+  isRemoval,
   keysOfTasks,
   type Progress,
   type Task,
@@ -35,6 +37,8 @@ export interface BulkOptions {
 interface Plan {
   readonly chunks: number;
   readonly isCommitted: boolean;
+  /** True if all tasks remove jobs. */
+  readonly removes?: boolean;
 }
 
 /** More tasks than this seldom fit into one transaction. */
@@ -45,6 +49,8 @@ const CHUNK = { tasks: 1000, bytes: 256 * 1024 } as const;
 const OWNER_TTL_MS = 10_000;
 /** Time for which results wait for an owner that was only slow, ms. */
 const RESULTS_TTL_MS = 3_600_000;
+
+const ignore = (): void => undefined;
 
 /** Carries out all tasks in one transaction. */
 export async function performAtOnce(
@@ -68,6 +74,7 @@ export class Bulk {
   private bytes = 0;
   private chunks = 0;
   private count = 0;
+  private removes = true;
 
   constructor(
     private readonly store: Store,
@@ -94,6 +101,29 @@ export class Bulk {
     tasks: readonly Task[] | AsyncIterable<Task>,
     options: BulkOptions = {},
   ): Promise<TaskResult[]> {
+    try {
+      const results = await this.commit(tasks, options);
+      if (results) return results;
+    } catch (error) {
+      // The stored chunks must not take the space that is needed to remove jobs.
+      const isShort = isOutOfSpace(error) || hasCode(error, 'COMPACTED');
+      if (isShort && this.chunks > 0) await this.tidy((tx) => this.forget(tx)).catch(ignore);
+      throw error;
+    }
+    return this.complete().catch((error: Error) => {
+      const why =
+        `kvs has saved all ${this.count} changes to jobs, but this call failed while ` +
+        'applying them';
+      const hint = 'do not repeat the call; a worker will carry out the rest';
+      throw new KvsError('OUTCOME_UNKNOWN', `${why}: ${error.message}`, hint, { retryable: false });
+    });
+  }
+
+  /** Returns the results if one transaction has carried out all tasks. Otherwise stores them. */
+  private async commit(
+    tasks: readonly Task[] | AsyncIterable<Task>,
+    options: BulkOptions,
+  ): Promise<TaskResult[] | null> {
     const { producers } = this.store;
     // A short array reaches the batcher without a wait, so it keeps its order among other calls.
     if (Symbol.asyncIterator in tasks)
@@ -104,27 +134,31 @@ export class Bulk {
         if (storing) await storing;
       }
     }
-    const { chunk, bytes } = this;
+    const { chunk, bytes, reserve } = this;
     if (this.chunks === 0 && chunk.length <= MOST_AT_ONCE) {
       try {
-        const needs = { bytes, keys: keysOfTasks(this.keys, chunk) };
+        const needs = { bytes, reserve, keys: keysOfTasks(this.keys, chunk) };
         return await producers.run((tx) => performAtOnce(tx, this.keys, chunk, options), needs);
       } catch (error) {
         if (!isOversized(error)) throw error;
       }
     }
     await this.storeChunk(chunk, bytes, options);
-    await producers.run(async (tx) => {
-      await this.setPlan(tx, { chunks: this.chunks, isCommitted: true });
+    const operation = async (tx: Transaction): Promise<void> => {
+      await this.setPlan(tx, { chunks: this.chunks, isCommitted: true, removes: this.removes });
       options.atCommit?.(tx);
-    });
-    return this.complete().catch((error: Error) => {
-      const why =
-        `kvs has saved all ${this.count} changes to jobs, but this call failed while ` +
-        'applying them';
-      const hint = 'do not repeat the call; a worker will carry out the rest';
-      throw new KvsError('OUTCOME_UNKNOWN', `${why}: ${error.message}`, hint, { retryable: false });
-    });
+    };
+    await producers.run(operation, { reserve });
+    return null;
+  }
+
+  private get reserve(): Reserve {
+    return this.removes ? Reserve.Removal : Reserve.None;
+  }
+
+  /** Runs an operation that adds no data. */
+  private tidy<T>(operation: Operation<T>): Promise<T> {
+    return this.store.producers.run(operation, { reserve: Reserve.Removal });
   }
 
   private key(kind: 'plan' | 'owner' | 'tasks' | 'done', chunk?: number | ''): string {
@@ -140,6 +174,7 @@ export class Bulk {
     this.chunk.push(task);
     this.bytes += size;
     this.count += 1;
+    this.removes &&= isRemoval(task);
     return isFull ? this.storeChunk(chunk, bytes, options) : undefined;
   }
 
@@ -158,7 +193,8 @@ export class Bulk {
       await this.setPlan(tx, { chunks: this.chunks + 1, isCommitted: false });
       tx.set(this.key('tasks', this.chunks), chunk);
     };
-    await producers.run(write, { bytes });
+    // Chunks add data, so they leave space for the steps.
+    await producers.run(write, { bytes, reserve: this.removes ? Reserve.Work : Reserve.None });
     this.chunks += 1;
   }
 
@@ -183,19 +219,16 @@ export class Bulk {
     }
     if (results.length < this.count)
       throw new Error('the results of the bulk operation expired before this call read them');
-    await this.store.producers
-      .run((tx) => {
-        this.forget(tx);
-        tx.clear(below(this.key('done', '')));
-      })
-      // A worker deletes what is left.
-      .catch(() => undefined);
+    // After a failure, a worker deletes what is left.
+    await this.tidy((tx) => {
+      this.forget(tx);
+      tx.clear(below(this.key('done', '')));
+    }).catch(ignore);
     return results;
   }
 
   private async takeOver(): Promise<void> {
-    const { producers } = this.store;
-    const plan = await producers.run(async (tx) => {
+    const plan = await this.tidy(async (tx) => {
       const found = await tx.get<Plan>(this.key('plan'));
       if (found === null || (await tx.get(this.key('owner')))) return null;
       if (found.isCommitted) tx.set(this.key('owner'), 1, OWNER_TTL_MS);
@@ -203,11 +236,12 @@ export class Bulk {
       return found;
     });
     if (!plan?.isCommitted) return;
+    this.removes = plan.removes === true;
     for (let chunk = 0; chunk < plan.chunks;) {
       if (this.patience.aborted) return;
       if (await this.step(chunk)) chunk += 1;
     }
-    await producers.run((tx) => this.forget(tx));
+    await this.tidy((tx) => this.forget(tx));
   }
 
   /** Carries out as many tasks of a chunk as fit. Returns its results once it is done. */
@@ -229,8 +263,8 @@ export class Bulk {
       tx.set(this.key('owner'), 1, OWNER_TTL_MS);
       return isLast ? progress.results : null;
     };
-    const { patience } = this;
-    return this.store.producers.run(operation, { patience, keys: [tasksKey, doneKey] });
+    const { patience, reserve } = this;
+    return this.store.producers.run(operation, { patience, reserve, keys: [tasksKey, doneKey] });
   }
 
   private forget(tx: Transaction): void {

@@ -1,7 +1,10 @@
 import type { JobProgress, JobsOptions, RepeatableOptions, RetryOptions } from 'bullmq';
 
+import { Code } from '../../../core/common/codes.js';
+import { KvsError } from '../../../runtime/kvs-error.js';
+import { checkFinite, numberIn, priorityIn } from './arguments.js';
 import { refusal, Refusal } from './errors.js';
-import { parentOf, releaseIfDone, retryFinished, setStatus } from './flows.js';
+import { parentOf, releaseIfLeft, retryFinished, setStatus } from './flows.js';
 import {
   checkedSize,
   emit,
@@ -18,7 +21,7 @@ import { openWindow } from './limits.js';
 import { asTexts, Queries } from './queries.js';
 import { freeDeduplication } from './removal.js';
 import { continueScheduler, removeScheduler, upsertScheduler } from './schedulers.js';
-import type { Transaction } from './transaction.js';
+import { OWN_WRITES, type Transaction } from './transaction.js';
 
 /** The job of BullMQ that a method gets. */
 export interface GivenJob {
@@ -26,6 +29,8 @@ export interface GivenJob {
 }
 
 const unlessEmpty = (json: string): string | undefined => (json === '{}' ? undefined : json);
+
+const rowsIn = (keep: unknown): number => Math.max(Math.ceil(numberIn(keep) ?? 0), 0);
 
 /** The methods that change one job, one scheduler, or the settings of the queue. */
 export class Changes extends Queries {
@@ -35,16 +40,19 @@ export class Changes extends Queries {
     );
   }
 
-  changeDelay(id: string, delay: number): Promise<void> {
+  async changeDelay(id: string, given: number): Promise<void> {
+    const delay = Number(given);
+    checkFinite('delay', delay);
     return this.changeIn('delayed', id, 'changeDelay', (tx, job) =>
       toDelayed(tx, this.queue, { ...job, delay }, Date.now() + Math.max(delay, 0)),
     );
   }
 
-  changePriority(id: string, priority = 0, lifo = false): Promise<void> {
+  async changePriority(id: string, given?: number, lifo = false): Promise<void> {
+    const priority = priorityIn(given);
     return this.change(id, 'changePriority', (tx, job) =>
       job.state === 'waiting'
-        ? line(tx, this.queue, { ...job, priority }, lifo)
+        ? line(tx, this.queue, { ...job, priority }, lifo ? 'first' : 'last')
         : patch(tx, this.queue, id, { priority }),
     );
   }
@@ -60,7 +68,7 @@ export class Changes extends Queries {
   }
 
   async updateData({ id }: GivenJob, data: unknown): Promise<void> {
-    await this.update(id!, 'updateData', { data: JSON.stringify(data ?? {}) });
+    await this.update(id!, 'updateData', { data: JSON.stringify(data) ?? '{}' });
   }
 
   async updateProgress(id: string, progress: JobProgress): Promise<void> {
@@ -75,15 +83,15 @@ export class Changes extends Queries {
     const append = (tx: Transaction, job: Job): Promise<number> => {
       const { first = 0, next = 0 } = job.log ?? {};
       tx.set(this.queue.logRow(id, next), text);
-      return this.truncateLog(tx, id, { first, next: next + 1 }, keep || Infinity);
+      return this.truncateLog(tx, id, { first, next: next + 1 }, rowsIn(keep) || Infinity);
     };
     return this.change(id, 'addLog', append, text.length);
   }
 
   clearLogs(id: string, keep?: number): Promise<void> {
-    return this.run(async (tx) => {
+    return this.runInReserve(async (tx) => {
       const { log } = (await readJob(tx, this.queue, id)) ?? {};
-      if (log) await this.truncateLog(tx, id, log, keep ?? 0);
+      if (log) await this.truncateLog(tx, id, log, rowsIn(keep));
     });
   }
 
@@ -100,7 +108,7 @@ export class Changes extends Queries {
       }
       const parent = await setStatus(tx, this.queue, child, null, ['unprocessed']);
       if (parent === null) return false;
-      await releaseIfDone(tx, parent);
+      await releaseIfLeft(tx, parent);
       await patch(tx, this.queue, id, { parent: undefined, parentKey: undefined });
       return true;
     });
@@ -114,7 +122,7 @@ export class Changes extends Queries {
     return this.removeDeduplicationKey(id);
   }
 
-  addJobScheduler(
+  async addJobScheduler(
     id: string,
     next: number,
     data: string,
@@ -122,6 +130,12 @@ export class Changes extends Queries {
     repeat: RepeatableOptions,
     options: JobsOptions,
   ): Promise<[string, number]> {
+    if (OWN_WRITES in template) {
+      const why = 'the jobs of a scheduler cannot have `withTransaction`; nothing was changed';
+      throw KvsError.ofCode(Code.Invalid, why, 'let the job make these writes');
+    }
+    checkFinite('opts', { ...template, repeat });
+    priorityIn(template.priority);
     // Redis also takes numbers as text, and `+` would join those.
     const [every, offset] = [Number(repeat.every) || undefined, Number(repeat.offset) || undefined];
     const opts = unlessEmpty(JSON.stringify(template));
@@ -142,7 +156,7 @@ export class Changes extends Queries {
 
   /** Returns 0 if the scheduler existed. */
   async removeJobScheduler(id: string): Promise<number> {
-    return (await this.run((tx) => removeScheduler(tx, this.queue, id))) ? 0 : 1;
+    return (await this.runInReserve((tx) => removeScheduler(tx, this.queue, id))) ? 0 : 1;
   }
 
   async pause(isPaused: boolean): Promise<void> {
@@ -162,7 +176,7 @@ export class Changes extends Queries {
   }
 
   removeRateLimitKey(): Promise<number> {
-    return this.run(async (tx) => {
+    return this.runInReserve(async (tx) => {
       const key = this.queue.limit('window');
       if ((await tx.get(key)) === null) return 0;
       tx.delete(key);
@@ -225,7 +239,7 @@ export class Changes extends Queries {
 
   /** Sets fields, or removes those that are undefined. Returns how many are new or gone. */
   private configure(fields: Record<string, string | undefined>, event?: string): Promise<number> {
-    return this.run(async (tx) => {
+    return this.runInReserve(async (tx) => {
       const old = (await tx.get<Record<string, string>>(this.queue.config)) ?? {};
       const changed = Object.keys(fields).filter((name) => old[name] !== fields[name]);
       if (changed.length > 0) tx.set(this.queue.config, { ...old, ...fields });

@@ -1,12 +1,14 @@
 import { clock, sleep } from '../../../runtime/clock.js';
 import { wholeMs } from '../../adapter-parts.js';
 import type { Change } from '../../index.js';
+import { numberIn } from './arguments.js';
 import { Bulk } from './bulk.js';
 import { Changes } from './changes.js';
 import { hasCode } from './errors.js';
 import type { Head } from './head.js';
 import {
   asJson,
+  byAge,
   type Claim,
   emit,
   isLocked,
@@ -45,7 +47,7 @@ export class Claiming extends Changes {
   readonly minimumBlockTimeout = 0.001;
   readonly maximumBlockTimeout = 60;
   /** Set if the last claim found nothing: only a change after this revision can alter that. */
-  private idle: { readonly revision: number; readonly isBlocked: boolean } | null = null;
+  protected idle: { readonly revision: number; readonly isBlocked: boolean } | null = null;
   private ownHead: Head | undefined;
   private start: Promise<void> | undefined;
   private lastLock = { key: '', durationMs: 0, sharedUntilMs: 0 };
@@ -130,18 +132,18 @@ export class Claiming extends Changes {
   protected async claim(tx: Transaction, token: string, by: string | undefined): Promise<Found> {
     const { queue, head } = this;
     tx.observe(head);
-    if (tx.attempts.isContended) return null;
-    await head.promoteDue(tx);
+    if (tx.attempts.isContended || !(await head.promoteDue(tx))) return null;
     const config = (await tx.get<Config>(queue.config)) ?? {};
-    const most = Number(config.max ?? this.settings.limiter?.max);
-    const leftMs = most ? await limitedMs(tx, queue, most) : 0;
+    const most = numberIn(config.max ?? this.settings.limiter?.max);
+    const leftMs = most === undefined ? 0 : await limitedMs(tx, queue, most);
     if (leftMs > 0) return { limitedMs: leftMs };
     if (config.paused) return { blockedAt: Infinity };
     const blockedAt = config.concurrency && (await maxedAt(tx, queue, Number(config.concurrency)));
     if (blockedAt) return { blockedAt };
-    const id = head.pop(tx);
+    // Under these limits the claims of all processes conflict anyway, so lanes would gain nothing.
+    const id = head.pop(tx, most !== undefined || config.concurrency !== undefined);
     if (id === null) return null;
-    if (most) {
+    if (most !== undefined) {
       // A job that only has to fail does not count.
       await tx.load([id, ...head.nextIds].map((one) => queue.job(one)));
       const durationMs = Number(config.duration ?? this.settings.limiter?.duration);
@@ -230,11 +232,15 @@ export class Claiming extends Changes {
     const locks = [...new Set(claims.flatMap(([, { lock }]) => lock ?? []))];
     const values = await Promise.all(locks.map((lock) => this.value(lock)));
     const held = new Set<string | undefined>(locks.filter((_, at) => values[at] !== null));
-    const ids = claims.filter(([, { lock }]) => !held.has(lock)).map(([id]) => id);
+    // Each job goes ahead of all others, so the one that was claimed first moves last.
+    const ids = claims
+      .filter(([, { lock }]) => !held.has(lock))
+      .toSorted(([, one], [, other]) => byAge(other, one))
+      .map(([id]) => id);
     const moved = await Promise.all(
       ids.map((id) => this.run((tx) => this.requeue(tx, id), { keys: keysOfJob(queue, id) })),
     );
-    return ids.filter((_, at) => moved[at]);
+    return ids.filter((_, at) => moved[at]).toReversed();
   }
 
   private async requeue(tx: Transaction, id: string): Promise<boolean> {
@@ -245,7 +251,7 @@ export class Claiming extends Changes {
     const isRepeated = job.repeatJobKey && (await tx.get(queue.scheduler(job.repeatJobKey)));
     const fails = stalledCounter > (this.settings.maxStalledCount ?? 1) && !isRepeated;
     const deferredFailure = fails ? 'job stalled more than allowable limit' : job.deferredFailure;
-    await toWaiting(tx, queue, { ...job, stalledCounter, deferredFailure }, true);
+    await toWaiting(tx, queue, { ...job, stalledCounter, deferredFailure }, 'ahead');
     emit(tx, queue, 'stalled', { jobId: id });
     return true;
   }

@@ -33,6 +33,11 @@ export function isOutOfSpace(error: unknown): error is KvsError {
   return hasCode(error, 'QUOTA_EXCEEDED') || hasCode(error, 'DISK_FULL');
 }
 
+/** True for a failure that can end without a change of the call. */
+export function isOutage(error: unknown): error is KvsError {
+  return isTransient(error) || isOutOfSpace(error);
+}
+
 /** True if a transaction exceeds a limit of its bytes or its steps. */
 export function isOversized(error: unknown): error is KvsError {
   return hasCode(error, 'TOO_LARGE') || hasCode(error, 'TOO_MANY_STEPS');

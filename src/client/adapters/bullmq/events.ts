@@ -5,6 +5,7 @@ import { KvsError } from '../../../runtime/kvs-error.js';
 import type { OrderedNamespace, Watch } from '../../index.js';
 import { hasCode } from './errors.js';
 import { asTexts } from './queries.js';
+import { jsonIn } from './values.js';
 
 /**
  * Reads the events of a queue. Each commit overwrites one key with its events, and a watch yields
@@ -14,6 +15,8 @@ export class Events {
   private watch: Watch<string> | null = null;
   /** The revision up to which all events were returned, or are gone. */
   private passed = 0;
+  /** An id that kvs has not given out, and that stands for all events. */
+  private foreignId: string | null = null;
 
   constructor(
     private readonly namespace: OrderedNamespace<string>,
@@ -23,7 +26,9 @@ export class Events {
 
   /** Waits for the events after `id`. Returns null if there are none, or `signal` is aborted. */
   async after(id: string, signal: AbortSignal): Promise<StreamReadRaw> {
-    const [revision = 0, index = Infinity] = id.split('-').map((part) => Number(part) || 0);
+    if (this.passed === 0 && this.foreignId === null) await this.checkId(id);
+    const parts = id === this.foreignId ? [] : id.split('-');
+    const [revision = 0, index = Infinity] = parts.map((part) => Number(part) || 0);
     const after = Math.max(index === Infinity ? revision : revision - 1, this.passed, 1);
     try {
       this.watch ??= await this.namespace.watch({ key: this.key }, { after, signal });
@@ -32,10 +37,12 @@ export class Events {
       const [change] = element.done ? [] : element.value.changes;
       if (change === undefined) return null;
       this.passed = change.version;
-      const events = (change.value?.split('\n') ?? []).map((line, at): [string, string[]] => {
-        const fields = Object.entries(asTexts(JSON.parse(line) as object));
-        return [`${change.version}-${at}`, fields.flat()];
-      });
+      const events = (change.value ? jsonIn(change.value).split('\n') : []).map(
+        (line, at): [string, string[]] => {
+          const fields = Object.entries(asTexts(JSON.parse(line) as object));
+          return [`${change.version}-${at}`, fields.flat()];
+        },
+      );
       return [[this.key, change.version === revision ? events.slice(index + 1) : events]];
     } catch (error) {
       this.watch = null;
@@ -54,5 +61,15 @@ export class Events {
       if (isMissing) this.onGap(KvsError.ofCode(Code.Compacted, why, hint));
       return null;
     }
+  }
+
+  /** The ids of Redis are times. A watch after such a revision would wait for ever. */
+  private async checkId(id: string): Promise<void> {
+    if (Number(id.split('-')[0]) <= (await this.namespace.revision())) return;
+    this.foreignId = id;
+    const why =
+      `lastEventId ${id} is not from this namespace, so the listener begins with the oldest event ` +
+      'that kvs has';
+    this.onGap(KvsError.ofCode(Code.Invalid, why, 'store the id of the next event in its place'));
   }
 }

@@ -2,14 +2,14 @@ import type { MoveToDelayedOpts, MoveToWaitingChildrenOpts, RetryJobOpts } from 
 
 import { endDeduplication } from './adding.js';
 import type { GivenJob } from './changes.js';
-import { Claiming, type Next, NO_TOKEN } from './claiming.js';
+import { Claiming, type Found, type Next, NO_TOKEN } from './claiming.js';
 import { hasCode, refusal, Refusal, tooLarge } from './errors.js';
 import {
   type Child,
   type Dependency,
   hasPendingChildren,
   keysOfParent,
-  releaseIfDone,
+  releaseIfLeft,
   reportToParent,
 } from './flows.js';
 import {
@@ -40,6 +40,10 @@ interface Leaving {
   /** Claims the next job in the same transaction. */
   readonly fetchNext?: boolean | undefined;
   readonly parent?: Child['parent'];
+  /** The delayed jobs that are due begin to wait before this one. */
+  readonly promotes?: boolean;
+  /** Throws a refusal that precedes those of the lock. */
+  readonly check?: (job: Job) => void;
 }
 
 interface Ending extends Omit<Leaving, 'command'> {
@@ -48,6 +52,8 @@ interface Ending extends Omit<Leaving, 'command'> {
   readonly keep: Keep;
 }
 
+/** The result of an operation that has only prepared its move. */
+const AGAIN = 'again';
 /** Characters that are kept of a failure, so that it fits beside the largest job. */
 const FAILURE = { text: 16_384, traces: 65_536 } as const;
 
@@ -60,6 +66,12 @@ function boundedFailure({ failedReason, stacktrace }: Failure = {}): Failure {
   const last = (JSON.parse(stacktrace) as unknown[]).slice(-FAILURE.traces / FAILURE.text);
   const traces = last.map((trace) => String(trace).slice(0, FAILURE.text));
   return { ...reason, stacktrace: JSON.stringify(traces) };
+}
+
+function checkChildren(job: Job): void {
+  if (!hasPendingChildren(job) && !job.children?.failed) return;
+  const code = hasPendingChildren(job) ? Refusal.JobPendingChildren : Refusal.JobHasFailedChildren;
+  throw refusal(code, job.id, 'moveToFinished');
 }
 
 function attempted(job: Job): Job {
@@ -88,11 +100,16 @@ export class Finishing extends Claiming {
         state: 'completed',
         fields,
         keep,
+        check: checkChildren,
       });
     } catch (error) {
       if (!hasCode(error, 'TOO_LARGE')) throw error;
       const what = `job ${id} is too large with its result and its data (${error.message})`;
-      throw tooLarge(what, 'store the result elsewhere, and return its key');
+      // By this name BullMQ makes no further attempt, which would repeat work that has succeeded.
+      const name = 'UnrecoverableError';
+      throw Object.assign(tooLarge(what, 'store the result elsewhere, and return its key'), {
+        name,
+      });
     }
   }
 
@@ -116,20 +133,21 @@ export class Finishing extends Claiming {
     token?: string,
     { skipAttempt, fieldsToUpdate, fetchNext }: MoveToDelayedOpts = {},
   ): Promise<Next | []> {
-    const fields = { ...boundedFailure(fieldsToUpdate), delay };
+    // A backoff may grow to Infinity, or be text.
+    const delayMs = Math.min(Number(delay) || 0, Number.MAX_SAFE_INTEGER);
+    const fields = { ...boundedFailure(fieldsToUpdate), delay: delayMs };
     const next = await this.leave({ id, token, command: 'moveToDelayed', fetchNext }, (tx, job) => {
       const delayed = { ...(skipAttempt ? job : attempted(job)), ...fields };
-      toDelayed(tx, this.queue, delayed, nowMs + Math.max(delay, 0));
+      return toDelayed(tx, this.queue, delayed, nowMs + Math.max(delayMs, 0));
     });
     return next?.[0] ? next : [];
   }
 
   async retryJob(id: string, lifo: boolean, token?: string, options?: RetryJobOpts): Promise<void> {
     const fields = boundedFailure(options?.fieldsToUpdate);
-    await this.leave({ id, token, command: 'retryJob' }, async (tx, job) => {
-      if (!tx.attempts.isContended) await this.head.promoteDue(tx);
-      await toWaiting(tx, this.queue, { ...attempted(job), ...fields }, lifo && !job.priority);
-    });
+    await this.leave({ id, token, command: 'retryJob', promotes: true }, (tx, job) =>
+      toWaiting(tx, this.queue, { ...attempted(job), ...fields }, lifo ? 'lifo' : 'last'),
+    );
   }
 
   /** Returns the time for which the queue is rate limited, ms. */
@@ -137,7 +155,7 @@ export class Finishing extends Claiming {
     const command = 'moveJobFromActiveToWait';
     return this.change(id, command, async (tx, job) => {
       await this.checkLock(tx, job, { token, command });
-      if (job.state === 'active') await toWaiting(tx, this.queue, job, true);
+      if (job.state === 'active') await toWaiting(tx, this.queue, job, 'first');
       return limitedMs(tx, this.queue, 1);
     });
   }
@@ -170,7 +188,8 @@ export class Finishing extends Claiming {
     );
     // The job has finished, so nothing that follows may fail this call.
     const report = (error: unknown): void => this.report(error);
-    if (head.isDrained && !(fetchNext && head.dueMs < Infinity)) {
+    const isWaiting = head.dueMs < Infinity || Boolean(result?.[2]) || this.idle?.isBlocked;
+    if (head.isDrained && !(fetchNext && isWaiting)) {
       head.isDrained = false;
       this.run((tx) => emit(tx, queue, 'drained')).catch(report);
     }
@@ -187,15 +206,11 @@ export class Finishing extends Claiming {
   private async end(tx: Transaction, job: Job, { state, keep }: Ending): Promise<void> {
     const { queue } = this;
     const { id: jobId, attemptsMade = 0, returnvalue, failedReason } = job;
-    if (state === 'completed' && (hasPendingChildren(job) || job.children?.failed)) {
-      const { JobPendingChildren, JobHasFailedChildren } = Refusal;
-      const code = hasPendingChildren(job) ? JobPendingChildren : JobHasFailedChildren;
-      throw refusal(code, jobId, 'moveToFinished');
-    }
+    const deferredFailure = state === 'failed' ? undefined : job.deferredFailure;
     await endDeduplication(tx, queue, job);
     await reportToParent(tx, queue, job, state);
-    if (keep.count === 0) await releaseIfDone(tx, await erase(tx, queue, job));
-    else moveAt(tx, queue, { ...job, deferredFailure: undefined }, state, job.finishedOn!);
+    if (keep.count === 0) await releaseIfLeft(tx, await erase(tx, queue, job));
+    else moveAt(tx, queue, { ...job, deferredFailure }, state, job.finishedOn!);
     const outcome = state === 'completed' ? { returnvalue } : { failedReason };
     emit(tx, queue, state, { jobId, ...outcome, prev: 'active' });
     if (state === 'failed' && attemptsMade >= (job.opts.attempts ?? 0)) {
@@ -213,15 +228,19 @@ export class Finishing extends Claiming {
     const { queue } = this;
     const { id, token = NO_TOKEN, command, fetchNext } = leaving;
     const { name } = this.settings;
-    const operation = async (tx: Transaction) => {
+    const operation = async (tx: Transaction): Promise<Found | typeof AGAIN | undefined> => {
+      const promotes = leaving.promotes && !tx.attempts.isContended;
+      if (promotes && !(await this.head.promoteDue(tx))) return AGAIN;
       const job = await needJob(tx, queue, id, command);
+      leaving.check?.(job);
       await this.checkActive(tx, job, leaving);
       await move(tx, job);
       tx.observe(this.head);
       return fetchNext && !this.closing ? this.claim(tx, token, name) : undefined;
     };
     const keys = [...keysOfJob(queue, id), ...keysOfParent(queue, leaving)];
-    const found = await this.run(operation, { keys });
+    let found = await this.run(operation, { keys });
+    while (found === AGAIN) found = await this.run(operation, { keys });
     if (found === undefined) return undefined;
     return this.deliver(found, token, name).catch((error: unknown) => void this.report(error));
   }

@@ -5,6 +5,7 @@ import {
   type ChildStatus,
   type Job,
   keysOfJob,
+  line,
   patch,
   readJob,
   toDelayed,
@@ -96,9 +97,22 @@ export async function releaseIfDone(tx: Transaction, parent: Parent | null): Pro
   if (parent && isReleasable(parent)) await release(tx, parent);
 }
 
+/**
+ * Like `releaseIfDone`, after a child was removed. As in Redis, the parent then runs next, whatever
+ * its delay and its priority. `isQuiet`: without an event.
+ */
+export async function releaseIfLeft(
+  tx: Transaction,
+  parent: Parent | null,
+  { isQuiet = false } = {},
+): Promise<void> {
+  if (!parent || !isReleasable(parent)) return;
+  await (isQuiet ? line : toWaiting)(tx, parent.home, parent.job, 'ahead');
+}
+
 async function release(tx: Transaction, { home, job }: Parent): Promise<void> {
-  if (job.delay > 0) toDelayed(tx, home, job, Date.now() + job.delay);
-  else await toWaiting(tx, home, job, !job.priority);
+  if (job.delay > 0) await toDelayed(tx, home, job, Date.now() + job.delay);
+  else await toWaiting(tx, home, job, 'lifo');
 }
 
 /** Reports to its parent that a child has completed or failed. */
@@ -141,6 +155,6 @@ export async function retryFinished(
 ): Promise<void> {
   const result = job.state === 'failed' ? { failedReason: undefined } : { returnvalue: undefined };
   const again = { ...job, ...result, finishedOn: undefined, processedOn: undefined };
-  await toWaiting(tx, keys, again, lifo && !job.priority);
+  await toWaiting(tx, keys, again, lifo ? 'lifo' : 'last');
   await setStatus(tx, keys, job, { status: 'unprocessed' }, ['processed', 'ignored', 'failed']);
 }

@@ -1,7 +1,14 @@
 import { clock } from '../../../runtime/clock.js';
 import type { Action, Change } from '../../index.js';
 import { keysOfJob, placeOf, readJob, toWaiting } from './jobs.js';
-import { below, type Keys, POSITION_DIGITS, PRIORITY_DIGITS, TIME_DIGITS } from './keys.js';
+import {
+  below,
+  type Keys,
+  POSITION_DIGITS,
+  PRIORITY_DIGITS,
+  type Span,
+  TIME_DIGITS,
+} from './keys.js';
 import type { Observer, Results, Transaction } from './transaction.js';
 
 const LANES = 8;
@@ -12,6 +19,8 @@ const MOST_WIDTH = 40;
 /** Lanes advance unevenly, so a process reads more than one width for each lane. */
 const SHARED_WIDTHS = 1.5 * LANES;
 const MOST_PROMOTED = 32;
+/** As in Redis, a claim follows at most this number of promotions, even if more jobs are due. */
+const PROMOTED_BEFORE_CLAIM = 1000;
 
 /**
  * The first jobs of a queue, as the last commit of this process saw them. Each commit of a worker
@@ -37,6 +46,8 @@ export class Head implements Observer {
   private width = 1;
   private turn = { number: NaN, atMs: 0 };
   private sharedUntilMs = 0;
+  /** Jobs that were promoted in a row of commits that left further due jobs. */
+  private promoted = 0;
 
   constructor(private readonly keys: Keys) {}
 
@@ -53,6 +64,8 @@ export class Head implements Observer {
   steps(tx: Transaction): Action<string>[] {
     const { keys } = this;
     this.width = Math.min(Math.max(tx.note(`wanted ${keys.name}`, 0), this.width - 1), MOST_WIDTH);
+    const isBehind = tx.note(`behind ${keys.name}`, 0) > 0;
+    this.promoted = isBehind ? this.promoted + tx.note(`promoted ${keys.name}`, 0) : 0;
     this.limit = (this.width + 1) * (this.isShared ? SHARED_WIDTHS : 1);
     return [
       { read: { prefix: keys.waiting }, limit: this.limit },
@@ -91,27 +104,31 @@ export class Head implements Observer {
     this.revision = revision;
   }
 
-  /** Moves the delayed jobs that are due to the waiting ones, once in a transaction. */
-  async promoteDue(tx: Transaction): Promise<void> {
-    const { keys } = this;
+  /**
+   * Moves the delayed jobs that are due to the waiting ones, once in a transaction. Returns false
+   * if the next commit must move more before a job is claimed, because they may come before it.
+   */
+  async promoteDue(tx: Transaction): Promise<boolean> {
+    const { name } = this.keys;
     tx.observe(this);
-    if (tx.note(`promoted ${keys.name}`) > 1) return;
-    const due = keys.before('delayed', Date.now() + 1);
-    if (this.dueMs > Date.now()) return this.requireNoNewKey(tx, due.start, due.end);
-    const places = (await tx.scan(due, MOST_PROMOTED)).keys;
-    await tx.load(places.flatMap((place) => keysOfJob(keys, keys.idIn(place))));
-    for (const place of places) {
-      const job = await readJob(tx, keys, keys.idIn(place));
-      if (job && placeOf(keys, job) === place) await toWaiting(tx, keys, { ...job, delay: 0 });
-      else tx.delete(place);
+    if (tx.note(`looked ${name}`) === 1) {
+      const due = this.keys.before('delayed', Date.now() + 1);
+      if (this.dueMs > Date.now()) this.requireNoNewKey(tx, due.start, due.end);
+      else if (!(await this.promote(tx, due)) && this.promoted < PROMOTED_BEFORE_CLAIM) {
+        tx.note(`behind ${name}`);
+      }
     }
+    return tx.note(`behind ${name}`, 0) === 0;
   }
 
-  /** Takes a job out of the waiting index, and returns its id. Null: this commit knows no more. */
-  pop(tx: Transaction): string | null {
+  /**
+   * Takes a job out of the waiting index, and returns its id. Null: this commit knows no more.
+   * `isFirst`: the job must be the first one, whatever its lane.
+   */
+  pop(tx: Transaction, isFirst: boolean): string | null {
     const { keys } = this;
     tx.note(`wanted ${keys.name}`);
-    const key = this.choose(tx);
+    const key = this.choose(tx, isFirst);
     if (key === undefined) return null;
     tx.note(`taken ${keys.name}`);
     const version = this.waiting.get(key);
@@ -125,13 +142,28 @@ export class Head implements Observer {
     return clock.now() < this.sharedUntilMs;
   }
 
-  private choose(tx: Transaction): string | undefined {
+  /** Promotes as many jobs as fit into the transaction. Returns true if those were all. */
+  private async promote(tx: Transaction, due: Span): Promise<boolean> {
+    const { keys } = this;
+    const places = (await tx.scan(due, MOST_PROMOTED)).keys;
+    await tx.load(places.flatMap((place) => keysOfJob(keys, keys.idIn(place))));
+    for (const place of places) {
+      if (tx.isFull) return false;
+      tx.note(`promoted ${keys.name}`);
+      const job = await readJob(tx, keys, keys.idIn(place));
+      if (job && placeOf(keys, job) === place) await toWaiting(tx, keys, { ...job, delay: 0 });
+      else tx.delete(place);
+    }
+    return places.length < MOST_PROMOTED;
+  }
+
+  private choose(tx: Transaction, isFirst: boolean): string | undefined {
     const known = [...this.waiting.keys()];
     const last = this.isCut ? known.at(-1) : undefined;
     const span = { ...below(this.keys.waiting), ...(last && { end: last }) };
     const left = tx.overlay(span, known);
     const [first] = left;
-    if (first === undefined || !this.isShared) return first;
+    if (first === undefined || isFirst || !this.isShared) return first;
     const { length } = this.keys.waiting;
     const [priority, end] = [first.slice(0, length + PRIORITY_DIGITS), length + POSITION_DIGITS];
     const isOwn = (key: string): boolean =>

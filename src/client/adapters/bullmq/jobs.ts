@@ -11,8 +11,15 @@ import {
   TIME_DIGITS,
 } from './keys.js';
 import type { Transaction } from './transaction.js';
+import { storedForm } from './values.js';
 
 export type ChildStatus = 'unprocessed' | 'processed' | 'ignored' | 'failed';
+
+/**
+ * Where a job begins to wait. last, first: among those of its priority · lifo: first, but last if
+ * it has a priority · ahead: before all jobs, whatever its priority
+ */
+export type Turn = 'last' | 'first' | 'lifo' | 'ahead';
 
 /** A worker's claim of a job. It is a key of its own, so claiming need not read the record. */
 export interface Claim {
@@ -67,11 +74,13 @@ const JOB_BYTES = 1024 * 1024;
 /** A key has at most 4 KiB. The rest is left for the prefix of the handle. */
 const KEY_BYTES = 3 * 1024;
 
+const SEQUENCES = 10 ** (POSITION_DIGITS - TIME_DIGITS);
+
 let sequence = 0;
 
 /** Returns a number that orders what this process does within a millisecond. */
 export function nextSequence(): number {
-  return (sequence = (sequence + 1) % 10 ** (POSITION_DIGITS - TIME_DIGITS));
+  return (sequence = (sequence + 1) % SEQUENCES);
 }
 
 /** Throws `TOO_LARGE` unless every later change of the job will fit. Returns its size in bytes. */
@@ -85,7 +94,7 @@ export function checkedSize(keys: Keys, job: Job): number {
       "parent's id), or is not valid Unicode";
     throw tooLarge(what, 'use a hash as the id');
   }
-  const bytes = Buffer.byteLength(JSON.stringify(job));
+  const bytes = Buffer.byteLength(storedForm(JSON.stringify(job), JOB_BYTES));
   if (bytes <= JOB_BYTES) return bytes;
   const what = `the job has ${bytes} bytes as JSON; the limit is ${JOB_BYTES} (1 MiB)`;
   throw tooLarge(what, 'store the data under a key of its own, and put that key in the job');
@@ -96,6 +105,11 @@ export function keysOfJob(keys: Keys, id: string): string[] {
   return [keys.job(id), keys.claim(id)];
 }
 
+/** Sorts the oldest claim first. */
+export function byAge(one: Claim, other: Claim): number {
+  return one.sinceMs - other.sinceMs || one.sequence - other.sequence;
+}
+
 export function withClaim(job: Job, claim: Claim | null): Job {
   if (claim === null) return job;
   const attemptsStarted = (job.attemptsStarted ?? 0) + 1;
@@ -103,9 +117,23 @@ export function withClaim(job: Job, claim: Claim | null): Job {
   return { ...job, state: 'active', claim, attemptsStarted, processedOn, processedBy };
 }
 
-/** BullMQ ignores the further fields, and has defaults for the absent ones. */
+/**
+ * Returns a job with the types that Redis gives its fields. BullMQ ignores the further fields, and
+ * has defaults for the absent ones.
+ */
 export function asJson(job: Job): JobJson {
-  return job as unknown as JobJson;
+  return {
+    ...job,
+    name: job.name?.toString(),
+    repeatJobKey: job.repeatJobKey?.toString(),
+    deduplicationId: job.deduplicationId?.toString(),
+    delay: Math.trunc(job.delay),
+  } as unknown as JobJson;
+}
+
+/** True if a job waits behind all ordinary ones. Its priority does not tell: see `Turn`. */
+export function isPrioritized({ state, position }: Job): boolean {
+  return state === 'waiting' && Number(position!.slice(0, PRIORITY_DIGITS)) > 0;
 }
 
 export async function readJob(tx: Transaction, keys: Keys, id: string): Promise<Job | null> {
@@ -157,17 +185,23 @@ function move(tx: Transaction, keys: Keys, job: Job, state: Indexed, position: s
   tx.set(placeOf(keys, moved), 1);
 }
 
-/** Moves a job into an index by time. */
-export function moveAt(tx: Transaction, keys: Keys, job: Job, state: Indexed, ms: number): void {
-  const rest = padded(nextSequence(), POSITION_DIGITS - TIME_DIGITS);
-  move(tx, keys, job, state, padded(ms, TIME_DIGITS) + rest);
+function positionAt(ms: number, order: number): string {
+  return padded(ms, TIME_DIGITS) + padded(order % SEQUENCES, POSITION_DIGITS - TIME_DIGITS);
 }
 
-/** Makes a job the last waiting one of its priority, or the first. */
-export async function line(tx: Transaction, keys: Keys, job: Job, isFirst = false): Promise<void> {
+/** Moves a job into an index by time. */
+export function moveAt(tx: Transaction, keys: Keys, job: Job, state: Indexed, ms: number): void {
+  move(tx, keys, job, state, positionAt(ms, nextSequence()));
+}
+
+/** Gives a job its place among the waiting ones. */
+export async function line(tx: Transaction, keys: Keys, job: Job, turn: Turn): Promise<void> {
+  const priority = turn === 'ahead' ? 0 : job.priority;
   const order = await tx.next(keys.counter('order'));
-  const rank = isFirst ? `0${padded(9e15 - order, 16)}` : `1${padded(order, 16)}`;
-  move(tx, keys, job, 'waiting', padded(job.priority, PRIORITY_DIGITS) + rank);
+  const isLast = turn === 'last' || (turn === 'lifo' && priority > 0);
+  // As in Redis, the first jobs of a priority above 0 have one rank, so their ids order them.
+  const rank = isLast ? `1${padded(order, 16)}` : padded(priority > 0 ? 0 : 9e15 - order, 17);
+  move(tx, keys, job, 'waiting', padded(priority, PRIORITY_DIGITS) + rank);
 }
 
 /** Like `line`, with the event. */
@@ -175,14 +209,20 @@ export async function toWaiting(
   tx: Transaction,
   keys: Keys,
   job: Job,
-  isFirst = false,
+  turn: Turn = 'last',
 ): Promise<void> {
-  await line(tx, keys, job, isFirst);
+  await line(tx, keys, job, turn);
   emit(tx, keys, 'waiting', { jobId: job.id, prev: job.state });
 }
 
-export function toDelayed(tx: Transaction, keys: Keys, job: Job, dueMs: number): void {
-  moveAt(tx, keys, job, 'delayed', dueMs);
+/** The counter orders the jobs that several processes delay until the same time. */
+export async function toDelayed(
+  tx: Transaction,
+  keys: Keys,
+  job: Job,
+  dueMs: number,
+): Promise<void> {
+  move(tx, keys, job, 'delayed', positionAt(dueMs, await tx.next(keys.counter('order'))));
   emit(tx, keys, 'delayed', { jobId: job.id, delay: dueMs });
 }
 
@@ -197,6 +237,6 @@ export async function enqueue(
   if (isParent) {
     moveAt(tx, keys, job, 'waiting-children', job.timestamp);
     emit(tx, keys, 'waiting-children', { jobId: job.id });
-  } else if (job.delay > 0) toDelayed(tx, keys, job, job.timestamp + job.delay);
-  else await toWaiting(tx, keys, job, job.opts.lifo === true && !job.priority);
+  } else if (job.delay > 0) await toDelayed(tx, keys, job, job.timestamp + job.delay);
+  else await toWaiting(tx, keys, job, job.opts.lifo ? 'lifo' : 'last');
 }

@@ -1,4 +1,5 @@
-// The layout of the keys, below the option `prefix`. Values are JSON. See docs/decisions/0053.
+// The layout of the keys, below the option `prefix`. values.ts has the form of values.
+// See docs/decisions/0053.
 //
 // queue/NAME/                   NAME is BullMQ's `PREFIX:QUEUE`, with `/` and `%` escaped
 //   job/ID                      the record of a job, which names its place in one index
@@ -10,6 +11,7 @@
 //   child/ID/CHILD              the status and the result of a child of the job ID
 //   log/ID/NUMBER               one row of a job's log
 //   deduplication/ID            the job that holds a deduplication id; may have a time to live
+//   kept/ID                     the job that `keepLastIfActive` has kept, once that key lacks it
 //   scheduler/ID                a job scheduler
 //   counter/{id,order,turn}     the last job id, position in the queue, and turn of a worker
 //   limit/{window,count}        the rate limit: a key with a time to live, and the jobs in it
@@ -47,8 +49,9 @@ export function below(prefix: string): Span {
   return { start: prefix, end: `${prefix.slice(0, -1)}0` };
 }
 
+/** Programs also pass numbers as ids. */
 function escaped(name: string): string {
-  return name.replaceAll('%', '%25').replaceAll('/', '%2F');
+  return String(name).replaceAll('%', '%25').replaceAll('/', '%2F');
 }
 
 /** The keys of one queue. */
@@ -133,6 +136,10 @@ export class Keys {
 
   deduplication(id: string): string {
     return `${this.all}deduplication/${id}`;
+  }
+
+  kept(deduplicationId: string): string {
+    return `${this.all}kept/${deduplicationId}`;
   }
 
   scheduler(id: string): string {

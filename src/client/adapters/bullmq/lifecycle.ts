@@ -5,13 +5,15 @@ import type { WorkerOptions } from 'bullmq';
 import { backoffMs } from '../../../runtime/backoff.js';
 import { clock, sleep, type Timer } from '../../../runtime/clock.js';
 import type { OrderedNamespace } from '../../index.js';
-import { type Operation, OUTAGE_PAUSE_MS, type RunOptions } from './batcher.js';
+import { type Operation, OUTAGE_PAUSE_MS, Reserve, type RunOptions } from './batcher.js';
 import { Bulk, type BulkOptions } from './bulk.js';
 import { hasCode, isTransient } from './errors.js';
 import { nextSequence } from './jobs.js';
 import { Keys } from './keys.js';
 import type { Store } from './store.js';
 import type { Task, TaskResult } from './tasks.js';
+import type { Transaction } from './transaction.js';
+import { parsed } from './values.js';
 
 /** The options of a queue or a worker. */
 export type Settings = Partial<Omit<WorkerOptions, 'connection'>>;
@@ -19,6 +21,8 @@ export type Settings = Partial<Omit<WorkerOptions, 'connection'>>;
 /** A dead worker is listed for this time, ms. */
 const LISTED_MS = 30_000;
 const UNLIST_TIMEOUT_MS = 1000;
+/** A worker that cannot work emits the reason at this interval, ms. */
+const COMPLAINT_MS = 10_000;
 
 const ignore = (): void => undefined;
 
@@ -40,6 +44,7 @@ export class Lifecycle extends EventEmitter {
   private changes: Promise<void> = Promise.resolve();
   private listing: { readonly key: string; readonly timer: Timer } | undefined;
   private listed: Promise<unknown> | undefined;
+  private complainedMs = -Infinity;
 
   constructor(
     protected readonly store: Store,
@@ -89,8 +94,9 @@ export class Lifecycle extends EventEmitter {
     return `${this.qualifiedName}:${type}`;
   }
 
+  /** BullMQ splits the list of clients at white space. */
   clientName(suffix = ''): string {
-    return this.qualifiedName + suffix;
+    return (this.qualifiedName + suffix).replaceAll(/\s/g, encodeURIComponent);
   }
 
   /** Prefixes and ids may have colons, so the own prefix is tried first. */
@@ -106,10 +112,8 @@ export class Lifecycle extends EventEmitter {
     if (this.listing || this.closing) return;
     const { store } = this;
     const key = `${this.queue.clients}${store.id}-${nextSequence()}`;
-    const write = async (): Promise<void> => {
-      await store.ready();
-      if (this.listing) await store.namespace.set(key, JSON.stringify(name), { ttlMs: LISTED_MS });
-    };
+    const renew = (tx: Transaction): void => this.listing && tx.set(key, name, LISTED_MS);
+    const write = (): Promise<void> => store.producers.run(renew, { reserve: Reserve.Work });
     const timer = clock.setInterval(() => void write().catch(ignore), LISTED_MS / 3).unref();
     this.listing = { key, timer };
     this.listed = write().catch(ignore);
@@ -121,8 +125,15 @@ export class Lifecycle extends EventEmitter {
   }
 
   protected run<T>(operation: Operation<T>, options?: RunOptions): Promise<T> {
-    const batcher = this.isWorker ? this.store.workers : this.store.producers;
-    return this.track(batcher.run(operation, { patience: this.patience, ...options }));
+    const { store, patience, onWait } = this;
+    if (!this.isWorker) return this.track(store.producers.run(operation, options));
+    const ofWorker = { patience, onWait, ...options, reserve: Reserve.Work };
+    return this.track(store.workers.run(operation, ofWorker));
+  }
+
+  /** Like `run`, for what must also work when finished jobs have filled the workers' reserve. */
+  protected runInReserve<T>(operation: Operation<T>): Promise<T> {
+    return this.run(operation, { reserve: Reserve.Removal });
   }
 
   /** Carries out all tasks or none. */
@@ -154,13 +165,13 @@ export class Lifecycle extends EventEmitter {
   /** Returns the value of a key. */
   protected async value<T>(key: string): Promise<T | null> {
     const entry = await this.read((namespace) => namespace.get(key));
-    return entry && (JSON.parse(entry.value) as T);
+    return entry && parsed<T>(entry.value);
   }
 
   /** Returns the keys below a prefix, without it, and their values. */
   protected async entries<T>(prefix: string): Promise<[string, T][]> {
     const entries = await this.read((namespace) => namespace.scan({ prefix }).toArray());
-    return entries.map(({ key, value }) => [key.slice(prefix.length), JSON.parse(value) as T]);
+    return entries.map(({ key, value }) => [key.slice(prefix.length), parsed<T>(value)]);
   }
 
   /** Reports the failure of work in the background, unless its next round will repair it. */
@@ -168,6 +179,12 @@ export class Lifecycle extends EventEmitter {
     if (this.closing || isTransient(error) || hasCode(error, 'COMPACTED')) return;
     if (this.listenerCount('error') > 0) this.emit('error', error);
   }
+
+  private readonly onWait = (error: Error): void => {
+    if (this.closing || clock.now() - this.complainedMs < COMPLAINT_MS) return;
+    this.complainedMs = clock.now();
+    this.emit('error', error);
+  };
 
   protected track<T>(change: Promise<T>): Promise<T> {
     const { changes } = this;

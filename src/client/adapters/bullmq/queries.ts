@@ -1,12 +1,22 @@
 import type { DependenciesOpts, IQueueBackend, JobJson, JobState, JobType } from 'bullmq';
 
-import type { Holder } from './adding.js';
 import type { Dependency } from './flows.js';
-import { asJson, type ChildStatus, type Claim, type Job, keysOfJob, withClaim } from './jobs.js';
-import { type Keys, padded, PRIORITY_DIGITS, type Span } from './keys.js';
+import {
+  asJson,
+  byAge,
+  type ChildStatus,
+  type Claim,
+  isPrioritized,
+  type Job,
+  keysOfJob,
+  withClaim,
+} from './jobs.js';
+import { below, type Keys, padded, PRIORITY_DIGITS, type Span } from './keys.js';
 import { Lifecycle } from './lifecycle.js';
 import { type Config, limitedMs, type Metrics } from './limits.js';
+import type { Holder } from './removal.js';
 import type { Scheduler } from './schedulers.js';
+import { parsed } from './values.js';
 
 type Answer<Method extends 'getDependencies' | 'paginate'> = Awaited<
   ReturnType<IQueueBackend[Method]>
@@ -20,8 +30,12 @@ const CURSORS = {
 } as const;
 const DEPENDENCIES_IN_PAGE = 20;
 
-/** Returns the bounds for `slice` of a range as in Redis: inclusive, and negative from the end. */
-function boundsOf(length: number, start: number, end: number): [number, number] {
+/**
+ * Returns the bounds for `slice` of a range as in Redis: inclusive, negative from the end, and
+ * perhaps given as text.
+ */
+function boundsOf(length: number, first: number, last: number): [number, number] {
+  const [start, end] = [Number(first), Number(last)];
   const from = start < 0 ? Math.max(length + start, 0) : start;
   return [from, Math.max(from, Math.min(end < 0 ? length + end + 1 : end + 1, length))];
 }
@@ -44,8 +58,8 @@ export class Queries extends Lifecycle {
   }
 
   async getState(id: string): Promise<JobState | 'unknown'> {
-    const { state = 'unknown', priority = 0 } = (await this.job(id)) ?? {};
-    return state === 'waiting' && priority > 0 ? 'prioritized' : state;
+    const job = await this.job(id);
+    return job && isPrioritized(job) ? 'prioritized' : (job?.state ?? 'unknown');
   }
 
   async isJobInState(state: string, id: string): Promise<boolean> {
@@ -74,7 +88,7 @@ export class Queries extends Lifecycle {
     const rows = await this.read(async (namespace) =>
       from === to ? [] : namespace.scan(span, { reverse: !asc }).toArray(),
     );
-    return { logs: rows.map(({ value }) => JSON.parse(value) as string), count: next - first };
+    return { logs: rows.map(({ value }) => parsed<string>(value)), count: next - first };
   }
 
   async getDeduplicationJobId(id: string): Promise<string | null> {
@@ -83,10 +97,11 @@ export class Queries extends Lifecycle {
 
   getCounts(types: JobType[], delayedBeforeMs?: number): Promise<number[]> {
     const { queue } = this;
-    const spanOf = (type: string): Span =>
-      type === 'delayed' && delayedBeforeMs !== undefined
-        ? queue.before(type, delayedBeforeMs)
-        : queue.ofType(type);
+    const spanOf = (type: string): Span => {
+      if (type === 'repeat') return below(queue.scheduler(''));
+      const isCut = type === 'delayed' && delayedBeforeMs !== undefined;
+      return isCut ? queue.before(type, delayedBeforeMs) : queue.ofType(type);
+    };
     return this.counts(types.map(spanOf));
   }
 
@@ -97,7 +112,7 @@ export class Queries extends Lifecycle {
 
   getRanges(types: JobType[], start = 0, end = -1, asc = false): Promise<[string][]> {
     const idsOf = async (type: string): Promise<string[]> => {
-      const limit = start >= 0 && end >= 0 ? end + 1 : undefined;
+      const limit = start >= 0 && end >= 0 && end < 2 ** 31 ? Number(end) + 1 : undefined;
       const all = await (type === 'active' ? this.activeIds(asc) : this.ids(type, asc, limit));
       const ids = sliced(all, start, end);
       // BullMQ reverses the types that Redis keeps in lists.
@@ -113,7 +128,7 @@ export class Queries extends Lifecycle {
 
   getRateLimitTtl(most?: number): Promise<number> {
     return this.run(async (tx) => {
-      const limit = most || Number((await tx.get<Config>(this.queue.config))?.max);
+      const limit = Number(most) || Number((await tx.get<Config>(this.queue.config))?.max);
       // Without a limit, BullMQ expects the answer of Redis for a key that does not exist.
       return (await limitedMs(tx, this.queue, limit || 1)) || (limit ? 0 : -2);
     });
@@ -163,15 +178,18 @@ export class Queries extends Lifecycle {
     const paged = statuses.filter((status) => pages[status]);
     const answer: Record<string, unknown> = {};
     for (const status of paged.length > 0 ? paged : statuses) {
-      const { cursor = 0, count = pages[status] ? DEPENDENCIES_IN_PAGE : Infinity } =
-        pages[status] ?? {};
+      const page = pages[status] ?? { count: Infinity };
+      const [cursor, count] = [
+        Number(page.cursor ?? 0),
+        Number(page.count ?? DEPENDENCIES_IN_PAGE),
+      ];
       const found = all.filter(([, one]) => one.status === status);
-      const page = found.slice(cursor, cursor + count);
+      const shown = found.slice(cursor, cursor + count);
       const valueOf = ({ value }: Dependency): unknown =>
         status === 'processed' ? JSON.parse(value ?? 'null') : value;
       answer[status] = ['processed', 'ignored'].includes(status)
-        ? Object.fromEntries(page.map(([key, one]) => [key, valueOf(one)]))
-        : page.map(([key]) => key);
+        ? Object.fromEntries(shown.map(([key, one]) => [key, valueOf(one)]))
+        : shown.map(([key]) => key);
       if (pages[status])
         answer[CURSORS[status]] = cursor + count < found.length ? cursor + count : 0;
     }
@@ -232,7 +250,7 @@ export class Queries extends Lifecycle {
   protected async job(id: string, keys: Keys = this.queue): Promise<Job | null> {
     const [job, claim] = await this.read((namespace) => namespace.getr(keysOfJob(keys, id)));
     if (!job) return null;
-    return withClaim(JSON.parse(job.value) as Job, JSON.parse(claim?.value ?? 'null') as Claim);
+    return withClaim(parsed<Job>(job.value), JSON.parse(claim?.value ?? 'null') as Claim);
   }
 
   /** Returns the children of a job, each with its key in BullMQ. */
@@ -262,9 +280,7 @@ export class Queries extends Lifecycle {
 
   private async activeIds(asc: boolean): Promise<string[]> {
     const ids = (await this.entries<Claim>(this.queue.active))
-      .toSorted(
-        ([, one], [, other]) => one.sinceMs - other.sinceMs || one.sequence - other.sequence,
-      )
+      .toSorted(([, one], [, other]) => byAge(one, other))
       .map(([id]) => id);
     return asc ? ids : ids.toReversed();
   }

@@ -1,12 +1,13 @@
 import type { OrderedNamespace } from '../../index.js';
+import { numberIn } from './arguments.js';
 import { below, type Keys } from './keys.js';
 import type { Task } from './tasks.js';
 
 /** BullMQ's `removeOnComplete` and `removeOnFail`. `age` is in seconds; `limit` applies to it. */
 export interface Keep {
-  readonly count?: number;
-  readonly age?: number;
-  readonly limit?: number;
+  readonly count?: number | undefined;
+  readonly age?: number | undefined;
+  readonly limit?: number | undefined;
 }
 
 /** A worker without a next job lets the finished jobs exceed their limit by this share. */
@@ -17,10 +18,16 @@ const MOST_REMOVED = 1000;
 /** Removals that fit into one transaction. More would be staged, which costs further commits. */
 const AT_ONCE = 100;
 
+/** A limit that is no number, such as null, must not count as 0, which would remove all jobs. */
 export function keepOf(option: boolean | number | Keep | undefined): Keep {
-  if (typeof option === 'object') return option ?? {};
-  if (typeof option === 'number') return { count: option };
-  return option ? { count: 0 } : {};
+  if (typeof option === 'number') return keepOf({ count: option });
+  if (typeof option !== 'object') return option ? { count: 0 } : {};
+  const [count, limit] = [numberIn(option?.count), numberIn(option?.limit)];
+  return {
+    count: count && Math.ceil(count),
+    age: numberIn(option?.age),
+    limit: limit && Math.max(Math.ceil(limit), 0),
+  };
 }
 
 /** Removes the oldest jobs of one finished state. Many finished jobs share one round of that. */

@@ -57,9 +57,11 @@ async function schedule(
   const { name, next, data = '{}' } = scheduler;
   const [jobId, timestamp] = [jobIdOf(id, next), Date.now()];
   const delay = Math.max(next - timestamp, 0);
-  const [opts, priority] = [{ ...options, delay, jobId }, options.priority ?? 0];
+  const [opts, priority] = [{ ...options, delay, jobId }, Number(options.priority) || 0];
   const job = { id: jobId, name, data, opts, timestamp, delay, priority, repeatJobKey: id };
   checkedSize(keys, job);
+  // As in Redis, every job takes a number.
+  await tx.next(keys.counter('id'));
   tx.set(keys.scheduler(id), scheduler);
   await enqueue(tx, keys, job);
   return [jobId, delay];

@@ -4,7 +4,7 @@ import type { AnyNamespace } from '../../adapter-parts.js';
 import type { KvsClient, OrderedNamespace } from '../../index.js';
 import { Batcher, type Storage } from './batcher.js';
 import { Cache } from './cache.js';
-import { hasCode, isOutOfSpace, isTransient } from './errors.js';
+import { hasCode } from './errors.js';
 import { Head } from './head.js';
 import type { Keys } from './keys.js';
 
@@ -32,8 +32,8 @@ export class Store implements Storage {
     this.client = 'admin' in given ? (given as KvsClient) : null;
     const handle = this.client?.namespace(NAMESPACE, { kind: 'ordered' }) ?? given;
     this.namespace = handle.text() as OrderedNamespace<string>;
-    this.workers = new Batcher(this, (error) => isTransient(error) || isOutOfSpace(error));
-    this.producers = new Batcher(this, isTransient);
+    this.workers = new Batcher(this);
+    this.producers = new Batcher(this);
   }
 
   /** Resolves when the namespace exists and is ordered. After a failure it checks again. */

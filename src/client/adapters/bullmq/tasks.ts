@@ -5,7 +5,7 @@ import {
   isReleasable,
   keysOfParent,
   parentOf,
-  releaseIfDone,
+  releaseIfLeft,
   retryFinished,
   setStatus,
 } from './flows.js';
@@ -56,6 +56,10 @@ export function keysOfTasks(root: Keys, tasks: readonly Task[]): string[] {
   return tasks.flatMap(keysOf);
 }
 
+export function isRemoval({ type }: Task): boolean {
+  return type !== 'add' && type !== 'retry' && type !== 'promote';
+}
+
 export function isDone(tasks: readonly Task[], { results, orphan }: Progress): boolean {
   return results.length === tasks.length && !orphan;
 }
@@ -88,9 +92,9 @@ export async function advance(
     results.push(applies ? job.id : null);
     if (!applies) return;
     if (task.type === 'discard') await drop(job);
-    else if (task.type === 'expire') await releaseIfDone(tx, await erase(tx, keys, job));
+    else if (task.type === 'expire') await releaseIfLeft(tx, await erase(tx, keys, job));
     else if (task.type === 'retry') await retryFinished(tx, keys, job);
-    else await toWaiting(tx, keys, { ...job, delay: 0 });
+    else await toWaiting(tx, keys, job);
   }
 }
 
@@ -110,6 +114,7 @@ async function removeUnlessSkipped(tx: Transaction, keys: Keys, task: RemoveTask
 
 async function detach(tx: Transaction, keys: Keys, child: Child): Promise<null> {
   if (await tx.get(keys.job(child.id))) return null;
-  await releaseIfDone(tx, await setStatus(tx, keys, child, null, ['unprocessed']));
+  const parent = await setStatus(tx, keys, child, null, ['unprocessed']);
+  await releaseIfLeft(tx, parent, { isQuiet: true });
   return null;
 }

@@ -2,6 +2,7 @@ import type { Action, Condition, OrderedNamespace, TransactionEntry } from '../.
 import { ABSENT, type Cache, type Known } from './cache.js';
 import { hasCode, notMet } from './errors.js';
 import type { Span } from './keys.js';
+import { jsonIn, storedForm } from './values.js';
 
 /** The option of a job that `withTransaction` sets. BullMQ copies symbols, and JSON omits them. */
 export const OWN_WRITES = Symbol.for('kvs.bullmq.transaction');
@@ -344,11 +345,11 @@ function has({ start, end }: Span, key: string): boolean {
 }
 
 function knownOf(entry: { value: string; version: number } | null | undefined): Known {
-  return entry ? { text: entry.value, version: entry.version } : ABSENT;
+  return entry ? { text: jsonIn(entry.value), version: entry.version } : ABSENT;
 }
 
 function stepOf(key: string, { text, ttlMs, amount }: Write): Action<string> {
   if (amount !== undefined) return { add: key, amount };
   if (text === null) return { delete: key, previous: false };
-  return { set: key, value: text, ttlMs, previous: false };
+  return { set: key, value: storedForm(text), ttlMs, previous: false };
 }

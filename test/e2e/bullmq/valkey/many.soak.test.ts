@@ -1,0 +1,3 @@
+import { compareWithValkey } from './compare.js';
+
+compareWithValkey(2000, 3_000_000);

@@ -1,0 +1,3 @@
+import { compareWithValkey } from './compare.js';
+
+compareWithValkey(30, 300_000);
