@@ -160,7 +160,7 @@ export class OrderedSpaces implements SpaceWriter {
       return refuse(Code.Unavailable, BEING_RESTORED);
     }
     this.skipLostRevisions(space);
-    // This precedes the gates that refuse a write for lack of space. A put shows the right to write.
+    // The gates for space come later, and may refuse the write. A put shows the right to write.
     const mayUseReserve = ordered?.type === 'transact' && ordered.reservePercent !== undefined;
     if (mayUseReserve && ordered.success.some(({ type }) => type === 'put')) {
       this.history.giveWay(space);

@@ -94,18 +94,23 @@ test.each(['rate limit', 'concurrency'])('a global %s holds for all processes', 
   expect(jobs.filter(Boolean)).toHaveLength(2);
 });
 
-test('with a global concurrency of 1, the workers of two processes run jobs in order', async () => {
-  const queue = processWith().queue();
-  await queue.setGlobalConcurrency(1);
-  await queue.addBulk(jobsOf(40));
-  const [workers, ran] = [numbers(2).map(() => processWith().worker(null)), [] as unknown[]];
-  for (const at of numbers(40)) {
-    const job = await workers[at % 2]!.getNextJob('token', { block: false });
-    ran.push(job.data);
-    await job.moveToCompleted(1, 'token', false);
-  }
-  expect(ran).toEqual(numbers(40));
-});
+test.each(['concurrency', 'rate limit'])(
+  'under a global %s, two processes keep the order',
+  async (kind) => {
+    const queue = processWith().queue();
+    await (kind === 'concurrency'
+      ? queue.setGlobalConcurrency(1)
+      : queue.setGlobalRateLimit(99, 1e6));
+    await queue.addBulk(jobsOf(40));
+    const [workers, ran] = [numbers(2).map(() => processWith().worker(null)), [] as unknown[]];
+    for (const at of numbers(40)) {
+      const job = await workers[at % 2]!.getNextJob('token', { block: false });
+      ran.push(job.data);
+      await job.moveToCompleted(1, 'token', false);
+    }
+    expect(ran).toEqual(numbers(40));
+  },
+);
 
 test('stalled jobs run next, in their former order and whatever their priority', async () => {
   const app = processWith();

@@ -68,8 +68,8 @@ export class Events {
     if (Number(id.split('-')[0]) <= (await this.namespace.revision())) return;
     this.foreignId = id;
     const why =
-      `lastEventId ${id} is not from this namespace, so the listener begins with the oldest event ` +
-      'that kvs has';
+      `lastEventId ${id} is not from this namespace, so the listener begins with the oldest ` +
+      'event that kvs has';
     this.onGap(KvsError.ofCode(Code.Invalid, why, 'store the id of the next event in its place'));
   }
 }
