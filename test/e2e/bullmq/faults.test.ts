@@ -8,15 +8,16 @@ import { type Fault, jobsOf, numbers, processWith, stage, until } from './stage.
 
 const unknown = (): KvsError => KvsError.ofCode(Code.OutcomeUnknown, 'injected');
 
-test.each(['took effect', 'arrives late'])(
+test.each(['took effect', 'arrives late', 'has left the history'])(
   'each job is added and runs once if a commit without an answer %s',
   async (kind) => {
     let [commits, late]: [number, (() => Promise<unknown>) | null] = [0, null];
     const fault: Fault = async (request, send) => {
       if (request.includes('/queue/') && request.includes('receipt/') && commits++ % 2 === 0) {
-        if (kind === 'took effect') await send();
-        else late = send;
-        throw unknown();
+        if (kind === 'arrives late') late = send;
+        else await send();
+        const isGone = kind === 'has left the history';
+        throw isGone ? KvsError.ofCode(Code.AlreadyResolved, 'injected') : unknown();
       }
       const [answer, copy] = [await send(), late];
       late = null;

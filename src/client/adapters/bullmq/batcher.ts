@@ -6,7 +6,7 @@ import { clock, sleep } from '../../../runtime/clock.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
 import type { Condition, OrderedNamespace } from '../../index.js';
 import type { Cache } from './cache.js';
-import { isOutage, isOutOfSpace, isTransient } from './errors.js';
+import { isOutage, isOutOfSpace, isTransient, mayHaveCommitted } from './errors.js';
 import { Attempts, Transaction } from './transaction.js';
 
 /** Reads and writes through a transaction. It may run several times, so it has no other effects. */
@@ -193,7 +193,7 @@ export class Batcher {
         reservePercent: batch[0]!.reserve,
       });
     } catch (error) {
-      if (!(error instanceof KvsError) || error.outcome !== 'unknown') throw error;
+      if (!mayHaveCommitted(error)) throw error;
       const version = hasWrites ? await this.findOutcome(name, sentMs, batch, error) : 0;
       take(version > 0, version, null);
       return version > 0 ? 'committed' : 'lost';

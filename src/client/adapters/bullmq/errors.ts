@@ -38,6 +38,13 @@ export function isOutage(error: unknown): error is KvsError {
   return isTransient(error) || isOutOfSpace(error);
 }
 
+/** True if the answer to a commit was lost, or has left the history before the client's retry. */
+export function mayHaveCommitted(error: unknown): error is KvsError {
+  return (
+    error instanceof KvsError && (error.outcome === 'unknown' || error.code === 'ALREADY_RESOLVED')
+  );
+}
+
 /** True if a transaction exceeds a limit of its bytes or its steps. */
 export function isOversized(error: unknown): error is KvsError {
   return hasCode(error, 'TOO_LARGE') || hasCode(error, 'TOO_MANY_STEPS');
