@@ -138,7 +138,7 @@ export class Changes extends Queries {
     priorityIn(template.priority);
     // Redis also takes numbers as text, and `+` would join those.
     const [every, offset] = [Number(repeat.every) || undefined, Number(repeat.offset) || undefined];
-    const opts = unlessEmpty(JSON.stringify(template));
+    const opts = unlessEmpty(JSON.stringify(template, (_, value: unknown) => value ?? undefined));
     const wanted = { ...repeat, next, every, offset, data: unlessEmpty(data), opts };
     const bytes = data.length;
     return this.run((tx) => upsertScheduler(tx, this.queue, id, wanted, options), { bytes });
