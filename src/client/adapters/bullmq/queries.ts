@@ -1,5 +1,6 @@
 import type { DependenciesOpts, IQueueBackend, JobJson, JobState, JobType } from 'bullmq';
 
+import { numberIn } from './arguments.js';
 import type { Dependency } from './flows.js';
 import {
   asJson,
@@ -128,9 +129,9 @@ export class Queries extends Lifecycle {
 
   getRateLimitTtl(most?: number): Promise<number> {
     return this.run(async (tx) => {
-      const limit = Number(most) || Number((await tx.get<Config>(this.queue.config))?.max);
+      const limit = Number(most) || numberIn((await tx.get<Config>(this.queue.config))?.max);
       // Without a limit, BullMQ expects the answer of Redis for a key that does not exist.
-      return (await limitedMs(tx, this.queue, limit || 1)) || (limit ? 0 : -2);
+      return (await limitedMs(tx, this.queue, limit ?? 1)) || (limit === undefined ? -2 : 0);
     });
   }
 
