@@ -1,5 +1,5 @@
 import type { HostWith } from '../protocol/server-context.js';
-import type { Key, LogId } from '../common/ids.js';
+import type { Key } from '../common/ids.js';
 import { type Draft, Operation, Result, sizeOf, type StoredRecord } from '../common/operation.js';
 import { OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
@@ -7,7 +7,6 @@ import { LIMITS } from '../common/limits.js';
 import { Shares } from '../common/shares.js';
 import { Turns } from '../common/turns.js';
 import { logFor, NO_LOG } from '../view/log-layout.js';
-import type { View } from '../view/view.js';
 
 /** A `getr` of keys in several buckets, under way. */
 interface Reading {
@@ -15,6 +14,8 @@ interface Reading {
   readonly operation: Operation;
   /** Keys, grouped by log. */
   readonly groups: readonly (readonly Key[])[];
+  /** The only group whose primary is another server, or -1. */
+  readonly remote: number;
   readonly deadlineMs: number;
   /** Number of complete collects, and of those that were begun or dropped. */
   collects: number;
@@ -31,6 +32,7 @@ interface Reading {
 }
 
 const NO_BYTES = new Uint8Array(0);
+const NOT_READ = Result.of({ code: Code.Ok });
 /** Writes of the keys are delayed for this time after a disturbed collect, ms. It doubles. */
 const HOLD_MS = { least: 10, most: 160 } as const;
 
@@ -40,6 +42,9 @@ const HOLD_MS = { least: 10, most: 160 } as const;
  * any moment between them is the instant (double collect: Afek et al. 1993, "Atomic snapshots of
  * shared memory", §3). A key has changed if its version has; for absent keys the highest stamp of
  * `AbsentKeys` is compared. Each part waits for commits that lock one of its keys.
+ *
+ * If only one group is remote, it is first read only once, between two collects of the others. If
+ * those agree, that read is the instant.
  *
  * A small request can collect 3 MiB, so the values count for its user (R2). When that share is
  * full, a read drops its values, and waits until it can reserve the most that it may need.
@@ -58,8 +63,12 @@ export class SnapshotReads {
 
   /** Starts a read. Returns false if all keys are in one log, whose primary can answer alone. */
   start(request: number, operation: Operation): boolean {
-    const groups = groupsOf(operation.reads?.keys ?? [], this.host.view);
-    if (groups.length < 2) return false;
+    const { view, self } = this.host;
+    const byLog = Map.groupBy(operation.reads?.keys ?? [], (key) => logFor(key, view));
+    if (byLog.size < 2) return false;
+    const groups = Array.from(byLog.values());
+    const isRemote = Array.from(byLog.keys(), (log) => view.logs.get(log)?.replicas[0] !== self);
+    const remote = isRemote.filter(Boolean).length === 1 ? isRemote.indexOf(true) : -1;
     const deadlineMs = this.host.now + operation.timeoutMs;
     const gathered = groups.map(() => null);
     const begun = {
@@ -71,7 +80,7 @@ export class SnapshotReads {
       heldBytes: 0,
       isReserved: false,
     };
-    const reading = { request, operation, groups, deadlineMs, ...begun };
+    const reading = { request, operation, groups, remote, deadlineMs, ...begun };
     this.readings.add(reading);
     this.collect(reading);
     return true;
@@ -146,8 +155,9 @@ export class SnapshotReads {
   }
 
   /** True when no key changed between the last two collects. */
-  private undisturbed({ before, gathered, groups }: Reading): boolean {
+  private undisturbed({ before, gathered, groups, remote, collects }: Reading): boolean {
     return groups.every((keys, place) => {
+      if (place === remote && collects === 1) return true;
       const [first, second] = [before?.[place], gathered[place]];
       return first !== undefined && second && agree(first, second, keys);
     });
@@ -155,16 +165,34 @@ export class SnapshotReads {
 
   private collect(reading: Reading): void {
     this.clear(reading);
+    const { groups, remote, collects } = reading;
+    const others = Array.from(groups.keys()).filter((place) => place !== remote);
+    if (remote < 0 || collects > 1) this.ask(reading, groups.keys());
+    else if (collects === 1) this.ask(reading, [remote], () => this.ask(reading, others));
+    else {
+      reading.gathered[remote] = NOT_READ;
+      this.ask(reading, others);
+    }
+  }
+
+  /** Reads groups for the current collect. Calls `next` after each answer that does not end it. */
+  private ask(reading: Reading, places: Iterable<number>, next?: () => void): void {
     const { operation, groups, deadlineMs, collects, attempt } = reading;
     // Writes are delayed from the third collect on, after the first two did not agree.
     const holdMs = collects < 2 ? 0 : Math.min(HOLD_MS.most, HOLD_MS.least * 2 ** (collects - 2));
-    for (const [place, keys] of groups.entries()) {
+    for (const place of places) {
       // Parts that are answered at once may have finished this collect, or the reading.
       if (reading.attempt !== attempt) return;
       const request = this.host.requests.expectResult((result) => {
         if (reading.attempt === attempt) this.onAnswer(reading, place, result);
+        if (reading.attempt === attempt) next?.();
       });
-      const part = partOf(operation, keys, holdMs, Math.max(1, deadlineMs - this.host.now));
+      const part = partOf(
+        operation,
+        groups[place]!,
+        holdMs,
+        Math.max(1, deadlineMs - this.host.now),
+      );
       // The first collect is only compared.
       part.keysOnly = collects === 0;
       this.host.requests.route(request, part);
@@ -221,15 +249,6 @@ function partOf(
   operation.context = context;
   operation.identity = identity;
   return operation;
-}
-
-function groupsOf(keys: readonly Key[], view: View): Key[][] {
-  const groups = new Map<LogId, Key[]>();
-  for (const key of keys) {
-    const log = logFor(key, view);
-    groups.getOrInsert(log, []).push(key);
-  }
-  return Array.from(groups.values());
 }
 
 function isWhole(gathered: readonly (Result | null)[]): gathered is readonly Result[] {

@@ -1,8 +1,10 @@
 import { describe, expect, test } from '@jest/globals';
 
-import { ConditionKind, type Result } from '../../../src/core/common/operation.js';
+import { ConditionKind, Operation, Result } from '../../../src/core/common/operation.js';
 import { Code } from '../../../src/core/common/codes.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { AbsentKeys } from '../../../src/core/hashed/absent-keys.js';
+import { SnapshotReads } from '../../../src/core/hashed/snapshot-reads.js';
 import { write } from '../transactions/two-logs.js';
 import { Cluster } from '../cluster.js';
 import { viewOfTwo } from '../views.js';
@@ -68,6 +70,48 @@ describe('getr', () => {
     expect(cluster.run(2, cluster.getr(keys.slice(0, 0)))?.code).toBe(Code.Invalid);
     expect(cluster.run(2, cluster.getr(['a', 'a']))?.code).toBe(Code.Invalid);
   });
+});
+
+describe('a getr whose server has one of two keys', () => {
+  /** Answers each part with the versions of that moment. `between` runs after each answer. */
+  function read(between: (step: number, versions: Record<string, number>) => void) {
+    const [versions, asked, parts] = [{ a: 1, b: 1 }, [] as string[], [] as (() => void)[]];
+    let [done, answer] = [(_: Result) => undefined, Result.of({ code: Code.Unavailable })];
+    const requests = {
+      expectResult: (next: typeof done) => void (done = next),
+      route: (_: number, { key }: Operation) => {
+        const next = done;
+        const record = () => ({ key, value: new Uint8Array(0), version: versions[key as 'a'] });
+        asked.push(key);
+        parts.push(() => next(Result.of({ code: Code.Ok, records: [record()] })));
+      },
+      answer: (_: number, result: Result) => (answer = result),
+    };
+    const host = { now: 0, self: 1, view: viewOfTwo(), settings: { bounds: {} }, requests };
+    const reads = { keys: ['b', 'a'], holdMs: 0 };
+    const getr = Operation.of({ kind: OperationKind.GetR, key: 'b', reads, timeoutMs: 1000 });
+    new SnapshotReads(host as never).start(1, getr);
+    // The part that was sent last is answered first.
+    for (let step = 0; parts.length > 0; step += 1) {
+      parts.pop()!();
+      between(step, versions);
+    }
+    return { asked, versions: answer.records.map(({ version }) => version) };
+  }
+
+  test('asks the other server once', () => {
+    expect(read(() => undefined)).toEqual({ asked: ['a', 'b', 'a'], versions: [1, 1] });
+  });
+
+  test.each(Array.from({ length: 32 }, (_, steps) => steps))(
+    'sees one instant, whenever both keys are written (%d)',
+    (steps) => {
+      const { versions } = read((step, now) => {
+        if ((steps >> step) & 1) now.a = now.b = step + 2;
+      });
+      expect(versions).toEqual([expect.any(Number), versions[0]]);
+    },
+  );
 });
 
 describe('the stamp of the absent key b', () => {
