@@ -93,7 +93,8 @@ first three rows that of the command. Each row names its peer after the colon. V
 Starts are spent on loading code and starting processes. Bulk commands and \`getMany\` pay for the
 work on each record, and a large value is checked and written twice on each replica.
 Among more keys, a get and a set cost the same. A short scan costs more once the records are in
-LevelDB, because it opens an iterator and reads on another thread.`,
+LevelDB, because it opens an iterator and reads on another thread. A small restore runs mostly
+unoptimised code, and a \`getr\` of keys on several servers has to wake each of them.`,
     table: ['cpuMs'],
     others: ['peer'],
   },
