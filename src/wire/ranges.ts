@@ -614,7 +614,7 @@ const PEERS = {
   Beacon: { epoch: EPOCH, sentMs: TIME },
   BeaconAnswer: { epoch: EPOCH, sentMs: TIME, wallMs: TIME, freeReservePercent: whole(0, 100) },
   TermsRequest: { bucket: BUCKET, epoch: EPOCH },
-  TermsAnswer: { bucket: BUCKET, terms: TERMS },
+  TermsAnswer: { bucket: BUCKET, epoch: EPOCH, terms: TERMS },
   Pulse: { sentMs: TIME },
   PulseAnswer: { sentMs: TIME, loadMs: TIME },
   SizeReport: { sizes: many(MOST_SIZES), epoch: EPOCH, sentMs: TIME },

@@ -154,7 +154,7 @@ export class MapStore implements StateStore {
 /** `StorageServer.verify` runs once in this number of steps. */
 const VERIFY_EVERY = 16;
 
-interface Packet {
+export interface Packet {
   readonly from: Ordinal;
   readonly to: Ordinal;
   readonly message: PeerMessage;

@@ -463,7 +463,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     wallMs: sentMs,
   }),
   termsRequest: of('termsRequest', { bucket: few, epoch }),
-  termsAnswer: of('termsAnswer', { bucket: few, terms: some(term), isVerified: flag }),
+  termsAnswer: of('termsAnswer', { bucket: few, epoch, terms: some(term), isVerified: flag }),
   pulse: of('pulse', { sentMs }),
   pulseAnswer: of('pulseAnswer', { sentMs, loadMs: sentMs }),
   sizeReport: of('sizeReport', {

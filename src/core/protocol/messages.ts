@@ -114,6 +114,8 @@ export interface TermsRequest {
 export interface TermsAnswer {
   readonly type: 'termsAnswer';
   readonly bucket: BucketId;
+  /** That of the request. */
+  readonly epoch: Epoch;
   /** They include the entries that the sender has not applied. */
   readonly terms: Terms;
   /** See `ReplicaState.verified`. */

@@ -1,9 +1,9 @@
 import { ballotEpoch, type BucketId, type Epoch, type Ordinal } from '../common/ids.js';
-import { reconfigure, type TermsAnswer } from '../protocol/messages.js';
+import { type LearnProbe, reconfigure, type TermsAnswer } from '../protocol/messages.js';
 import type { LogHostWith } from '../replication/replication-context.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import { hasBucket } from '../view/bucket-spans.js';
-import { lacksWrites, type Terms } from '../view/terms.js';
+import { lacksWrites, repeats, type Terms } from '../view/terms.js';
 import { type LogRow, protocolOf } from '../view/view.js';
 
 /** The first protocol version with `TermsRequest`. */
@@ -23,6 +23,8 @@ export class KeptCopies {
   private readonly copies = new Map<ReplicaState, boolean>();
   /** Copies whose writes the replicas have, with their commit points at that time. */
   private readonly covered = new WeakMap<ReplicaState, number>();
+  /** The epoch in which each copy lost its role. Answers to earlier requests lack later writes. */
+  private readonly askedIn = new WeakMap<ReplicaState, Epoch>();
   private askedMs = -Infinity;
 
   constructor(
@@ -67,9 +69,18 @@ export class KeptCopies {
     return lacksWrites(terms, this.writesOf(state));
   }
 
+  /** True if the probe lacks only writes of its own ballot, which may have overtaken it. */
+  isOvertaken({ ballot, terms }: LearnProbe, state: ReplicaState): boolean {
+    const missed = this.writesOf(state).filter((term) => lacksWrites(terms, [term]));
+    return (
+      missed.length > 0 && missed.every((one) => one.ballot === ballot && !repeats(terms, one))
+    );
+  }
+
   /** Keeps a copy, which has no role any more, until a replica has shown that it has its writes. */
   ask(state: ReplicaState): void {
     this.copies.set(state, false);
+    this.askedIn.set(state, this.host.view.epoch);
     this.request(state);
   }
 
@@ -81,9 +92,9 @@ export class KeptCopies {
     this.host.peers.hastenReport();
   }
 
-  onAnswer({ bucket, terms, isVerified }: TermsAnswer): void {
+  onAnswer({ bucket, epoch, terms, isVerified }: TermsAnswer): void {
     for (const [state, isEvidence] of Array.from(this.copies)) {
-      if (state.buckets[0] !== bucket || isEvidence) continue;
+      if (state.buckets[0] !== bucket || isEvidence || epoch < this.askedIn.get(state)!) continue;
       if (!this.isMissedBy(terms, state)) this.release(state);
       else if (isVerified) this.keep(state);
       else this.leaveSets(state);

@@ -169,6 +169,7 @@ export class Replicas {
     if (!this.running.logs.has(log)) this.onOtherLog(from, probe);
     const learner = this.learnerFor(from, probe);
     const replica = learner && this.byLog.get(log);
+    if (replica && kept.isOvertaken(probe, replica.state)) return;
     if (replica && kept.isMissedBy(terms, replica.state)) kept.keep(this.withdraw(replica));
     else learner?.onProbe(from, probe, transfer, host);
     const row = rowOf(this.running, log);
@@ -185,7 +186,8 @@ export class Replicas {
     if (!state || view.epoch < epoch || !row.replicas.includes(self)) return;
     if (isOutdated(state, row)) return;
     const terms = state.termsUpTo(state.last);
-    peers.send(from, { type: 'termsAnswer', bucket, terms, isVerified: state.verified && isKnown });
+    const isVerified = state.verified && isKnown;
+    peers.send(from, { type: 'termsAnswer', bucket, epoch, terms, isVerified });
   }
 
   limitResults(): void {

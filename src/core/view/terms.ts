@@ -31,10 +31,19 @@ export function termOf(log: LogId, ballot: Ballot, last: Sequence): Term {
 
 /** True if `terms` prove that their copy lacks the entry `sequence` of `term`. */
 export function lacks(terms: Terms, term: Term, sequence = term.last): boolean {
-  const own = terms.findLast(({ log, ballot }) => log === term.log && ballot === term.ballot);
+  const own = sameBallot(terms, term);
   if (own === undefined) return term.ballot > (terms[0]?.ballot ?? Infinity);
-  const isRepeated = own.beganMs > 0 && term.beganMs > 0 && own.beganMs !== term.beganMs;
-  return isRepeated || own.last < sequence;
+  return own.last < sequence || repeats(terms, term);
+}
+
+/** True if `terms` have the ballot of `term` for other entries. */
+export function repeats(terms: Terms, term: Term): boolean {
+  const { beganMs = 0 } = sameBallot(terms, term) ?? {};
+  return beganMs > 0 && term.beganMs > 0 && beganMs !== term.beganMs;
+}
+
+function sameBallot(terms: Terms, term: Term): Term | undefined {
+  return terms.findLast(({ log, ballot }) => log === term.log && ballot === term.ballot);
 }
 
 /** True if `terms` prove that their copy lacks a write of `other`. */

@@ -4,7 +4,7 @@ import { describe, expect, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import { joined, lacks, termOf } from '../../../src/core/view/terms.js';
 import type { LogRow, View } from '../../../src/core/view/view.js';
-import { Cluster, text } from '../cluster.js';
+import { Cluster, type Packet, text } from '../cluster.js';
 import { LOG, rowOf, viewOf } from '../views.js';
 
 const ALL = [1, 2, 3];
@@ -131,6 +131,51 @@ describe('a server with a write that the replicas lack', () => {
     cluster.pass(3000);
     expect(reportOf(cluster, 3).keptBuckets).toBe(0);
     expect(cluster.node(3).store.buckets).toEqual(cluster.node(1).store.buckets);
+  });
+});
+
+describe('a message that later writes have overtaken is no evidence', () => {
+  /** Server 3 learns in epoch 2. Messages to it of this type are also kept, to arrive again. */
+  function learning(type: string) {
+    const cluster = new Cluster(ALL);
+    const late: Packet[] = [];
+    cluster.lost = (sent) => {
+      if (sent.message.type === type && sent.to === 3) late.push(sent);
+      return false;
+    };
+    cluster.adopt(view(1, rowOf(1, ALL)));
+    cluster.pass(1000);
+    const learn = (epoch: number): void => {
+      cluster.adopt(view(epoch, rowOf(epoch, [1, 2], ALL)));
+      cluster.pass(1000);
+      for (const value of ['a', 'b']) cluster.run(1, cluster.set('k', value));
+      cluster.pass(1000);
+    };
+    const expectNoEvidence = (): void => {
+      expect(late).not.toEqual([]);
+      for (const { from, message } of late.splice(0)) cluster.node(from).send(3, message);
+      cluster.pass(1000);
+      expect(reportOf(cluster, 3).keptBuckets).toBe(0);
+    };
+    learn(2);
+    return { cluster, learn, expectNoEvidence };
+  }
+
+  test('a probe', () => {
+    learning('learnProbe').expectNoEvidence();
+  });
+
+  test('an answer to a former request for terms', () => {
+    const { cluster, learn, expectNoEvidence } = learning('termsAnswer');
+    const replace = (epoch: number): void => {
+      cluster.adopt(view(epoch, rowOf(epoch, [1, 2])));
+      cluster.pass(25_000);
+    };
+    replace(3);
+    learn(4);
+    cluster.lost = ({ message }) => message.type === 'termsRequest';
+    replace(5);
+    expectNoEvidence();
   });
 });
 
