@@ -74,9 +74,10 @@ describe('getr', () => {
 
 describe('a getr whose server has one of two keys', () => {
   /** Answers each part with the versions of that moment. `between` runs after each answer. */
-  function read(between: (step: number, versions: Record<string, number>) => void) {
+  function read(between: (step: number, versions: { a: number; b: number }) => void) {
     const [versions, asked, parts] = [{ a: 1, b: 1 }, [] as string[], [] as (() => void)[]];
-    let [done, answer] = [(_: Result) => undefined, Result.of({ code: Code.Unavailable })];
+    let done: (result: Result) => void;
+    let answer = Result.of({ code: Code.Unavailable });
     const requests = {
       expectResult: (next: typeof done) => void (done = next),
       route: (_: number, { key }: Operation) => {
