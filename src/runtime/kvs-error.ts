@@ -15,6 +15,8 @@ const TRAITS = new Map<ErrorCode | 'OK', Traits>([
 for (const { name, exitCode, retryable, noEffect } of Object.values(CODES)) {
   TRAITS.set(name, { exitCode, retryable, outcome: noEffect ? 'not-done' : 'unknown' });
 }
+// The attempt is not applied again, but the write has taken effect.
+TRAITS.set('ALREADY_RESOLVED', { ...TRAITS.get('OUTCOME_UNKNOWN')!, retryable: false });
 
 /** Every error that the library, the daemons and the command line show (U1). */
 export class KvsError extends Error {

@@ -40,9 +40,7 @@ export function isOutage(error: unknown): error is KvsError {
 
 /** True if the answer to a commit was lost, or has left the history before the client's retry. */
 export function mayHaveCommitted(error: unknown): error is KvsError {
-  return (
-    error instanceof KvsError && (error.outcome === 'unknown' || error.code === 'ALREADY_RESOLVED')
-  );
+  return error instanceof KvsError && error.outcome === 'unknown';
 }
 
 /** True if a transaction exceeds a limit of its bytes or its steps. */
