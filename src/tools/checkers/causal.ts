@@ -32,7 +32,7 @@ export interface CausalWrite {
 }
 
 /** A copy of a write that a server has logged. */
-type Copy = Pick<CausalRecord, 'origin' | 'writer' | 'number'>;
+type Copy = Pick<CausalRecord, 'key' | 'clock' | 'origin' | 'writer' | 'number'>;
 
 /** A value with this TTL outlives the run, ms. */
 export const LONG_TTL_MS = 3_600_000;
@@ -62,6 +62,8 @@ export class CausalHistory {
   private found: Found[] = [];
   /** Copies of writes, by key and clock. */
   private readonly taken = new Map<string, Copy[]>();
+  /** For a write that no server logged: the copies of the later writes to which it yielded. */
+  private readonly yielded = new Map<string, Copy[]>();
   /** Copies that the disk of their writer has lost. */
   private readonly forgotten = new Set<Copy>();
   /** Their numbers, as `writer/number`, which no other write may get. */
@@ -111,7 +113,8 @@ export class CausalHistory {
   /** Drops violations whose missed write was lost with all servers that had it, or forgotten. */
   forgive(isLost: (key: Key, writer: Ordinal, number: number) => boolean): void {
     this.found = this.found.filter(({ key, missed }) => {
-      const copies = missed === null ? [] : (this.taken.get(nameOf(key, missed)) ?? []);
+      const name = missed === null ? '' : nameOf(key, missed);
+      const copies = this.taken.get(name) ?? this.yielded.get(name) ?? [];
       const isGone = (copy: Copy): boolean =>
         this.forgotten.has(copy) || isLost(key, copy.writer, copy.number);
       return !copies.some(({ origin }) =>
@@ -132,6 +135,14 @@ export class CausalHistory {
   answered(write: CausalWrite, clock: number): void {
     this.hasClock(write, clock);
     write.isAnswered = true;
+    const name = nameOf(write.key, clock);
+    if (!this.taken.has(name)) {
+      const later = this.taken
+        .values()
+        .flatMap((copies) => copies)
+        .filter((copy) => copy.clock > clock && plainKey(copy.key) === write.key);
+      this.yielded.set(name, later.toArray());
+    }
     const seen = { clock, write, deletes: write.value === null };
     const before = write.past.get(write.key);
     if (before !== undefined && isOlder(seen, before)) {

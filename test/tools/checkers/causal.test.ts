@@ -27,3 +27,14 @@ describe('the checker of causal sessions', () => {
     expect(history.violations).toMatchObject([{ promise: 'D5' }]);
   });
 });
+
+test.each([true, false])('a write that yielded to a later one is lost with it (%s)', (isLost) => {
+  const history = new CausalHistory();
+  const record = { key: 'k', value: null, clock: 9, origin: 1, writer: 2, number: 5, expires: 0 };
+  history.answered(history.begin(1, 'k', 'old'), 7);
+  history.took(record as never, 0);
+  history.answered(history.begin(1, 'k', 'new'), 8);
+  history.read(1, 'k', 'old', 7);
+  history.forgive((_, writer, number) => isLost && writer === 2 && number === 5);
+  expect(history.violations).toHaveLength(isLost ? 0 : 1);
+});
