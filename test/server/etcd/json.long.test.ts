@@ -29,6 +29,7 @@ import { TlsGuard } from '../../../src/transport/security/guard.js';
 import { ElectionService } from '../../../src/wire/gen/etcd/election.js';
 import { LockService } from '../../../src/wire/gen/etcd/lock.js';
 import * as rpc from '../../../src/wire/gen/etcd/rpc.js';
+import { isForeignHost } from '../../../src/transport/security/host-header.js';
 import { hashOf, userOf } from '../../transport/security/support.js';
 import { undo } from '../../transport/support.js';
 
@@ -41,7 +42,7 @@ async function open(options: Partial<ListenerOptions> = {}, mostCalls = 0) {
   const { memory = new Memory() } = options;
   const gateway = jsonGateway({
     checks: { obstacles: () => [], hasLeader: () => Promise.resolve(false) },
-    acceptsHost: (host) => host === 'db1',
+    acceptsHost: (header) => !isForeignHost(header, ['db1']),
     mostCalls,
   });
   const onFault = (error: Error): void => void faults.push(error);
