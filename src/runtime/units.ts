@@ -3,8 +3,8 @@
 /** Formats a number as `11,008`. */
 export function count(number: number): string {
   // The first use of a locale loads ICU's data, which takes longer than most commands.
-  return Number.isSafeInteger(number)
-    ? String(number).replaceAll(/\B(?=(?:\d{3})+$)/g, ',')
+  return Number.isInteger(number) && number >= 0 && number < 1000
+    ? String(number)
     : number.toLocaleString('en-US');
 }
 
