@@ -26,6 +26,8 @@ const PROBE_MS = { least: 12, most: 200 } as const;
 const ANSWER = { share: 0.1, leastMs: 100, mostMs: 1000 } as const;
 /** A `setr` is repeated this long before the server would give it up, ms. */
 const EXTEND_MS = 1500;
+/** A link counts as slow for this time after a slow transfer, ms. The next shows after 1.25 s. */
+const SLOW_MS = 2000;
 /** A user that no server knows for this time is refused, ms. */
 const DENIED_MS = 500;
 
@@ -89,7 +91,9 @@ export function mayHedge(call: Call, view: View | null, now: number): boolean {
   const { operation, address, lane, place } = call;
   const link = call.link!;
   const isExpiring = mustBeExtended(call) && call.expiresMs - now <= EXTEND_MS;
-  if (isExpiring && sizeOf(operation.writes!) < LARGE_BYTES) return true;
+  // On a slow link the copy would come too late, and delay other calls until they need copies, too.
+  const isSlow = now - call.transferMs < SLOW_MS;
+  if (isExpiring && !isSlow && sizeOf(operation.writes!) < LARGE_BYTES) return true;
   // The attempt would wait behind the same bytes, or take their bandwidth.
   if (link.isBacklogged(now)) return false;
   if (isExpiring || call.isLongPoll) return true;

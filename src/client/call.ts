@@ -89,6 +89,12 @@ export class Call implements Asker, OrderedCall {
     return this.mayHaveEffect || this.open > 0;
   }
 
+  /** When the stream of an open attempt last made progress in a slow transfer. */
+  get transferMs(): number {
+    if (this.open === 0) return -Infinity;
+    return Math.max(this.link!.transferMs, this.mainLink!.transferMs);
+  }
+
   /** A call that waits for earlier ones on its keys leaves it to them to detect an outage. */
   get deadlineMs(): number {
     const { timeout, lane } = this;

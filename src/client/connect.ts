@@ -26,10 +26,10 @@ import { Client } from './client.js';
 import { Connection, withCaller } from './connection.js';
 import { Router } from './router.js';
 import { assertNotAborted, untilAborted } from './signals.js';
+import { DEFAULT_TIMEOUT_MS } from './timeout.js';
 import { ViewSource } from './view-source.js';
 
 const DEFAULT_ADDRESS = '127.0.0.1:7400';
-const TIMEOUT_MS = 5000;
 
 const ADDRESSES: ArgumentCheck = optional((value) => {
   if (!Array.isArray(value)) return NAME(value);
@@ -87,7 +87,8 @@ export async function connect(
   const [url, given = NONE] = hasUrl ? [first as string | undefined, second] : [undefined, first];
   check('options', given, OPTIONS);
   const options = withUrl(url, taken(given as ConnectOptions));
-  const { namespace = DEFAULT_NAMESPACE.name, timeoutMs = TIMEOUT_MS, lazy, signal } = options;
+  const { namespace = DEFAULT_NAMESPACE.name, lazy, signal } = options;
+  const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
   assertNotAborted(signal);
   const credentials = credentialsIn(options);
   const [leaders, gateways] = [options.addresses, options.gateways].map((some) =>

@@ -38,8 +38,8 @@ const STUCK_MS = 1000;
 export class Lane<Call extends LaneCall> {
   /**
    * When the servers last made progress, monotonic ms. That is a final answer to a call of the
-   * lane, a report that a transaction is queued, a completed failover, or a late answer to any call
-   * on the same stream. So is the end of a pause in which this process could not receive one.
+   * lane, a report that a transaction is queued, a completed failover, or a late answer or a slow
+   * transfer on the same stream. So is the end of a pause in which this process could not read.
    */
   progressMs = -Infinity;
   /** Time that a call which is sent now should have left, ms. */

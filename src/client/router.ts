@@ -397,6 +397,7 @@ export class Router implements CallSender<Call> {
     const now = clock.now();
     let nextMs = Infinity;
     for (const [, call] of this.calls.entries()) {
+      call.lane.progressMs = Math.max(call.lane.progressMs, call.transferMs);
       if (readMs >= call.dueMs && call.place?.isWaiting !== true) this.onDue(call, readMs, now);
       if (readMs >= call.deadlineMs) this.timeOut(call);
       if (!call.isEnded) nextMs = Math.min(nextMs, nextCheckOf(call));

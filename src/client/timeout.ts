@@ -1,6 +1,9 @@
 import { clock } from '../runtime/clock.js';
 import type { CallOptions } from './api/calls.js';
 
+/** The default of `Timeout.stallMs`, and the time for connecting. */
+export const DEFAULT_TIMEOUT_MS = 5000;
+
 export interface Timed extends CallOptions {
   /** The timeout that the request shares with earlier ones of the same call. */
   readonly timeout?: Timeout;

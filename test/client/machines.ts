@@ -49,7 +49,7 @@ export class Machines {
         this.attempts += 1;
         this.sent.push([asker, address]);
       };
-      const state = { address, isOpen: true, servedLateMs: -Infinity };
+      const state = { address, isOpen: true, servedLateMs: -Infinity, transferMs: -Infinity };
       const link = { ...state, submit, isBacklogged: () => false } as unknown as ExchangeClient;
       return links.getOrInsert(address, link);
     });

@@ -19,6 +19,11 @@ const PULSE_MS = 200;
 const QUEUED_MS = 50;
 /** Time for which the answer to a ping describes the route, ms. */
 const FRESH_MS = 250;
+/**
+ * Interval of pings during a transfer, ms. A server closes a connection that is silent for 15 s,
+ * and cannot see that its answer is still leaving the send buffer.
+ */
+const KEEP_OPEN_MS = 5000;
 
 function isSign(message: Buffer, sign: Buffer): boolean {
   return message.length === sign.length && message.equals(sign);
@@ -44,6 +49,11 @@ export interface PingerCallbacks {
 export class Pinger {
   /** When bytes of the answer last arrived, monotonic ms. */
   heardMs = clock.now();
+  /**
+   * When bytes last arrived while a ping had waited for `pingMs`, monotonic ms. They are answers
+   * ahead of the ping, or the pulses of a server that is still receiving the requests ahead of it.
+   */
+  transferMs = -Infinity;
   /** Time that the route took to open, ms. A slow link or server gets more for pings. */
   openingMs = 0;
   /** True while the caller does not read, so the server does not count as silent. */
@@ -53,6 +63,8 @@ export class Pinger {
   /** When the ping was sent from which the server's time runs. */
   private pingedMs = -Infinity;
   private openPings = 0;
+  /** When the newest ping was sent. */
+  private newestMs = 0;
   /** When the oldest open ping was sent, and `heardBytes` at that time. */
   private oldestMs = 0;
   private oldestBytes = 0;
@@ -73,6 +85,12 @@ export class Pinger {
 
   /** Call for each part of the answer, before its messages are read. */
   hear(bytes: number, now: number): void {
+    // The first bytes after a ping may be only its late answer.
+    const isAhead = this.openPings > 0 && this.heardBytes > this.oldestBytes;
+    if (isAhead && now - this.oldestMs >= this.times.pingMs) {
+      this.transferMs = now;
+      if (now - this.newestMs >= KEEP_OPEN_MS) this.send();
+    }
     this.heardBytes += bytes;
     this.heardMs = now;
   }
@@ -145,8 +163,9 @@ export class Pinger {
   }
 
   private send(): void {
+    this.newestMs = clock.now();
     if (this.openPings++ === 0) {
-      this.oldestMs = clock.now();
+      this.oldestMs = this.newestMs;
       this.oldestBytes = this.heardBytes;
     }
     this.callbacks.send(PING);

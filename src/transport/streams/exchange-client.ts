@@ -138,6 +138,11 @@ export class ExchangeClient {
     return this.isOpen ? this.stream!.pinger.heardMs : this.refusedMs;
   }
 
+  /** See `Pinger.transferMs`. */
+  get transferMs(): number {
+    return this.stream?.pinger.transferMs ?? -Infinity;
+  }
+
   /** See `Pinger.isBacklogged`. */
   isBacklogged(now: number): boolean {
     return this.isOpen && this.stream!.pinger.isBacklogged(now);
