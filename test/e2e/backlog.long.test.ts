@@ -85,11 +85,11 @@ describe('commands that write 16 MiB at once through a link of 2 MiB/s', () => {
   const IMPORT = ['import', '-', '--format', 'ndjson'];
 
   /** Runs a command on a new cluster, and counts the records there afterwards. */
-  async function runSlowly(args: readonly string[], input?: string) {
+  async function runSlowly(args: readonly string[], input?: string, bytesPerSecond = 2 * 2 ** 20) {
     const cluster = await startCluster(1);
     const link = await Relay.to(cluster.servers[0]!.listen);
     afterTest(() => link.close());
-    link.bytesPerSecond.up = 2 * 2 ** 20;
+    link.bytesPerSecond.up = bytesPerSecond;
     const { code, stderr } = await cluster.client([...args, '--server', link.address], input);
     return { code, stderr, records: await (await clientOf(cluster)).count() };
   }
@@ -137,7 +137,8 @@ describe('commands that write 16 MiB at once through a link of 2 MiB/s', () => {
   });
 
   test('--timeout remains a deadline for each write', async () => {
-    const { code, stderr } = await runSlowly([...IMPORT, '--timeout', '5s'], rows);
+    // An import begins with 2 MiB, which take 8 s here.
+    const { code, stderr } = await runSlowly([...IMPORT, '--timeout', '5s'], rows, 2 ** 18);
     expect([code, stderr]).toEqual([Exit.Unknown, expect.stringContaining('the import stopped')]);
   });
 });
