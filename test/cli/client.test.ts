@@ -122,7 +122,7 @@ describe('where to connect', () => {
 
   test('the default leader only when nothing is named', async () => {
     const plain = await kvsClient(['get', 'a'], { client });
-    expect(plain.targets).toEqual([{ leader: '127.0.0.1:7400', timeoutMs: 5000 }]);
+    expect(plain.targets).toEqual([{ leader: '127.0.0.1:7400' }]);
     const direct = await kvsClient(['get', 'a', '--server', 'h:1', '--timeout', '250ms'], {
       client,
     });

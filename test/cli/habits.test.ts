@@ -147,12 +147,11 @@ test('a URL names addresses, TLS and the namespace; a flag beats a variable', as
     const { targets, calls } = await run(line);
     return [targets[0], calls.find(([method]) => method === 'namespace')?.[1]];
   };
-  const timeoutMs = 5000;
-  expect(await where('rm k')).toEqual([{ leader: 'a:1,b', timeoutMs }, 'carts']);
-  expect(await where('rm k --leader d')).toEqual([{ leader: 'd', timeoutMs }, undefined]);
+  expect(await where('rm k')).toEqual([{ leader: 'a:1,b' }, 'carts']);
+  expect(await where('rm k --leader d')).toEqual([{ leader: 'd' }, undefined]);
   process.env['KVS_NAMESPACE'] = 'other';
   expect((await where('rm k'))[1]).toBe('other');
-  const secure = { leader: 'e', tls: {}, timeoutMs };
+  const secure = { leader: 'e', tls: {} };
   expect(await where('rm k --leader kvss://e/own')).toEqual([secure, 'own']);
   const wrong = await run('rm k --leader kvs://ann:secret@e');
   expect([wrong.code, wrong.stderr.includes('secret')]).toEqual([2, false]);

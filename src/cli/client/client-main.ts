@@ -2,6 +2,7 @@ import process from 'node:process';
 
 import { type Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 
+import { DEFAULT_TIMEOUT_MS } from '../../client/timeout.js';
 import type { ViewSource } from '../../client/view-source.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { escapeLine, escapeText } from '../../runtime/escapes.js';
@@ -194,9 +195,8 @@ function makeClientProgram(surroundings: Surroundings): Command {
     })
     .setting(
       '--timeout <duration>',
-      'longest time that an operation may take; if it is not set, writes of import, restore, ' +
-        'bench and del may wait for 60s while the cluster makes progress',
-      { parse: parseTimeout, usualText: '5s' },
+      'longest time that an operation may take; default: 5s without progress, and 60s in all',
+      { parse: parseTimeout },
     )
     .setting('-o, --output <format>', 'text for people, wide for whole tables, json for programs', {
       choices: ['text', 'wide', 'json'],
@@ -277,7 +277,7 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
 }
 
 async function withViews<T>(options: Target, use: (source: ViewSource) => Promise<T>): Promise<T> {
-  const { leader = '', server = '', timeoutMs = 0 } = options;
+  const { leader = '', server = '', timeoutMs = DEFAULT_TIMEOUT_MS } = options;
   const views = await import('../../client/view-source.js');
   const { credentialsOf } = await import('../../transport/security/credentials.js');
   const source = new views.ViewSource(leader, server, timeoutMs, credentialsOf(options));

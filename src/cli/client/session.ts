@@ -7,6 +7,7 @@ import type { Readable } from 'node:stream';
 import type { Command } from 'commander';
 
 import type { Bytes, KvsClient, ConnectOptions } from '../../client/index.js';
+import { DEFAULT_TIMEOUT_MS } from '../../client/timeout.js';
 import type { Trial } from '../../client/trial.js';
 import { type DetailedNamespace, internals } from '../../client/internal.js';
 import type { Attachment } from '../../embedded/attachment.js';
@@ -56,6 +57,7 @@ export interface Surroundings {
 export interface Target extends Pick<ClientIdentity, 'certsDir' | 'tls' | 'user' | 'token'> {
   readonly leader?: string;
   readonly server?: string;
+  /** Undefined without `--timeout`, so that the library applies its default. */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -74,7 +76,7 @@ interface GlobalOptions {
   readonly user?: string;
   readonly tokenFile?: string;
   /** In ms. */
-  readonly timeout: number;
+  readonly timeout?: number;
   readonly output: 'text' | 'wide' | 'json';
   readonly namespace?: string;
   readonly keyFormat: 'text' | 'hex' | 'base64';
@@ -87,11 +89,6 @@ export class Session {
   endsItself = false;
   /** After Ctrl-C a command has this time to clean up, and to report what it has done. */
   shutdownMs = 500;
-  /**
-   * True if the command's calls wait behind its own earlier ones. Unless `--timeout` is given, they
-   * then have the library's default timeout, which is extended while the servers make progress.
-   */
-  hasBacklog = false;
   private stdinTaken = false;
   /** The embedded store of `--data-dir`. */
   private store: Attachment | null = null;
@@ -135,7 +132,7 @@ export class Session {
    * missing directory is created only if `checkNew` is given and does not throw.
    */
   async attach(checkNew?: () => void): Promise<void> {
-    const { dataDir, timeout } = this.program.opts<GlobalOptions>();
+    const { dataDir } = this.program.opts<GlobalOptions>();
     if (dataDir === undefined) return;
     const rank = this.rankOf('dataDir');
     if (Math.max(this.url?.rank ?? -1, this.rankOf('server')) > rank) return;
@@ -156,7 +153,7 @@ export class Session {
     const { Attachment, USUAL_MEMORY_BYTES: memoryBytes } =
       await import('../../embedded/attachment.js');
     const order = { dataDir: resolve(dataDir), memoryBytes, logLevel: 'silent' } as const;
-    this.store = new Attachment(order, timeout);
+    this.store = new Attachment(order, this.timeoutMs);
     this.store.onFailure = (failure) => this.output.fail(failure);
     await this.store.attach(STORE_START_MS);
   }
@@ -166,6 +163,11 @@ export class Session {
     // A command has awaited what it needs, or was interrupted.
     for (const client of this.clients.splice(0)) await client.close({ timeoutMs: 0 });
     await this.store?.release();
+  }
+
+  /** The deadline of a wait that is no call of the library, ms. */
+  get timeoutMs(): number {
+    return this.program.opts<GlobalOptions>().timeout ?? DEFAULT_TIMEOUT_MS;
   }
 
   /** Addresses, identity and timeout for the client. */
@@ -244,11 +246,7 @@ export class Session {
 
   /** Returns a new client, which stays open until `release`. */
   async connect(): Promise<KvsClient> {
-    const { target } = this;
-    const hasDeadline = !this.hasBacklog || this.rankOf('timeout') >= 0;
-    const client = await this.surroundings.connect(
-      hasDeadline ? target : { ...target, timeoutMs: undefined },
-    );
+    const client = await this.surroundings.connect(this.target);
     this.clients.push(client);
     return client;
   }

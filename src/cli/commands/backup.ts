@@ -299,7 +299,6 @@ async function restore(
   }
   noteGaps(session, contents);
   await session.attach(() => restoring.checkForNewStore(contents, options, source));
-  session.hasBacklog = true;
   const client = await session.connect();
   const startMs = performance.now();
   const progress = new Progress(session.surroundings.stderr, 'restore:');

@@ -114,7 +114,6 @@ async function bench(session: Session, options: BenchOptions): Promise<void> {
   const prefix = options.prefix + own;
   const workload = new Workload({ mix, records: options.records, prefix });
   const progress = stderr.isTTY === true ? new Progress(stderr, 'bench:') : null;
-  session.hasBacklog = true;
   const { client: kvs, space } = await session.keys();
   const client = session.namespace === undefined ? kvs : kvs.namespace(space.name);
   const measure = async (): Promise<void> => {

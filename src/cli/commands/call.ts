@@ -128,12 +128,12 @@ class Processes {
   private async *each(): AsyncGenerator<[ReflectedProcess, string[]]> {
     const { ReflectedProcess: Reflected } = await import('../call/reflected-process.js');
     const { credentialsOf } = await import('../../transport/security/credentials.js');
-    const { target } = this.session;
+    const { target, timeoutMs } = this.session;
     const credentials = credentialsOf(target);
     let failure: unknown = null;
     let answers = 0;
     for await (const { address, channel } of this.addresses(credentials)) {
-      const process = new Reflected(address, credentials, target.timeoutMs ?? 0, channel);
+      const process = new Reflected(address, credentials, timeoutMs, channel);
       this.opened.push(process);
       try {
         const names = await process.serviceNames();
@@ -148,8 +148,8 @@ class Processes {
 
   private async *addresses(credentials: Credentials): AsyncGenerator<Place> {
     const { LEADER_PORT, parseAddresses } = await import('../../transport/address.js');
-    const { surroundings, target } = this.session;
-    const { server, leader = '', timeoutMs = 0 } = target;
+    const { surroundings, target, timeoutMs } = this.session;
+    const { server, leader = '' } = target;
     if (server !== undefined) {
       yield* parseAddresses(server, null).map((address) => ({ address }));
       return;

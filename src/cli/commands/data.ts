@@ -234,7 +234,6 @@ async function del(
       'for several keys, use setr --del KEY --if KEY=VERSION',
     );
   }
-  session.hasBacklog = keys.length > 1;
   await withKeys(session, file, async ({ keys: place }) => {
     const outcomes = await Promise.allSettled(keys.map((key) => place.delete(key, options)));
     const failures: Failure[] = [];

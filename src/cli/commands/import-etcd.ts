@@ -48,7 +48,7 @@ async function importEtcd(session: Session, endpoints: string, given: OptionValu
   const options = { ...etcdOptionsOf(given), isSecure };
   const { EtcdSource } = await import('../etcd/source.js');
   const { EtcdImport } = await import('../etcd/import.js');
-  const source = await EtcdSource.open(addresses, options, session.target.timeoutMs!);
+  const source = await EtcdSource.open(addresses, options, session.timeoutMs);
   try {
     const client = await session.connect();
     const run = new EtcdImport(source, client, session.namespace ?? 'etcd');

@@ -98,7 +98,6 @@ async function importFile(session: Session, file: string, options: ImportOptions
   // A wrong encoding may show only near the end.
   for await (const _ of textOf(chunksOf(input, CHUNK_BYTES), options)) interrupted.throwIfAborted();
   session.output.note(`${file === '-' ? 'standard input' : file}: ${found}`);
-  session.hasBacklog = true;
   const client = await session.connect();
   const progress = new Progress(stderr, 'import:');
   const load = new Load(client, session.namespace, prefix, progress);

@@ -58,8 +58,9 @@ async function wait(session: Session, wanted: number): Promise<void> {
 }
 
 /** Gives a view leader that is still starting the time of `--timeout`, and then fails as usual. */
-async function firstStatus({ surroundings, target }: Session): Promise<GetStatusResponse> {
-  const deadlineMs = performance.now() + (target.timeoutMs ?? 0);
+async function firstStatus(session: Session): Promise<GetStatusResponse> {
+  const { surroundings, target, timeoutMs } = session;
+  const deadlineMs = performance.now() + timeoutMs;
   for (;;) {
     try {
       return await surroundings.status(target);
