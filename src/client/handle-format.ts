@@ -9,6 +9,7 @@ import { KvsError } from '../runtime/kvs-error.js';
 import { asBuffer, fromBinary } from '../wire/binary.js';
 import type { Bytes } from './api/calls.js';
 import type { Range } from './api/entries.js';
+import type { SetrStep } from './api/namespace.js';
 import {
   check,
   isAscii,
@@ -21,7 +22,7 @@ import {
   valueFrom,
 } from './arguments.js';
 import { rangeOfKey } from './ordered/ordered-store.js';
-import type { ChangeBatch, FoundKey } from './store/store.js';
+import type { ChangeBatch, FoundKey, KeyWrite } from './store/store.js';
 
 /** The values of a handle. `detailed` is `bytes` for our own tools: see `internal.ts`. */
 export type Encoding = 'bytes' | 'text' | 'json' | 'detailed';
@@ -47,6 +48,22 @@ export class HandleFormat {
   /** Returns the key in the store. Throws for a wrong argument, which is called `name`. */
   key(key: Bytes, name?: string): Key {
     return this.prefix + keyFrom(key, name);
+  }
+
+  /** Like `key`, for the keys of an `update`: at least one, and none twice. */
+  differentKeys(keys: readonly Bytes[]): Key[] {
+    const names = Array.from(keys, (key, at) => this.key(key, `keys[${at}]`));
+    if (names.length > 0 && new Set(names).size === names.length) return names;
+    const is = names.length === 0 ? 'is empty' : 'has a key twice';
+    return refuse('keys', { path: '', is, accepted: 'one or more different keys' });
+  }
+
+  /** Converts the checked step of a `setr` that has the index `at`. */
+  step(step: SetrStep<unknown>, at: number): KeyWrite {
+    const key = this.key(step.key);
+    if (step.add !== undefined) return { ...step, key, value: null, ttlMs: step.ttlIfNewMs };
+    const value = step.value === undefined ? null : this.encode(step.value, `writes[${at}].value`);
+    return { ...step, key, value };
   }
 
   range({ key, prefix, start = '', end = '' }: Range): KeyRange {

@@ -6,14 +6,13 @@ import type { Key } from '../core/common/ids.js';
 import type { Result } from '../core/common/operation.js';
 import { int64Of } from '../core/common/int64.js';
 import type { LeaseId, LeaseStatus } from '../core/common/ordered.js';
-import { clock } from '../runtime/clock.js';
-import { KvsError } from '../runtime/kvs-error.js';
+import { KvsError, refusedKeyOf } from '../runtime/kvs-error.js';
 import { asBuffer } from '../wire/binary.js';
 import type { Bytes, CallOptions } from './api/calls.js';
 import type { CausalNamespace, CausalSession } from './api/causal.js';
 import type { Range, ScanOptions, WatchOptions } from './api/entries.js';
 import type { Holder, LockOptions } from './api/locks.js';
-import { type AddOptions, type Cleared, DELETE, type Sum, type Write } from './api/namespace.js';
+import type { AddOptions, Cleared, SetrStep, Sum } from './api/namespace.js';
 import type {
   AfterRevision,
   AtRevision,
@@ -43,29 +42,23 @@ import { holdersOf, Lock } from './ordered/lock.js';
 import { lockStoreOf } from './ordered/lock-space.js';
 import { OrderedStore } from './ordered/ordered-store.js';
 import { requestOf } from './ordered/requests.js';
-import { readAndWrite } from './store/retries.js';
 import { Paged } from './scan/paged.js';
-import { assertNotAborted, untilAborted } from './signals.js';
+import { assertNotAborted } from './signals.js';
 import type {
   ChangeBatch,
   Fenced,
   FoundKey,
   KeyOptions,
-  KeyWrite,
   KeyReadOptions,
   Store,
 } from './store/store.js';
 import { afterWrites, alone } from './store/turns.js';
+import { type Change, Update } from './update.js';
 import { OpenWatch } from './watch/open-watch.js';
 
 type Method = keyof OrderedNamespace | keyof CausalNamespace | keyof CausalSession;
 
 const OF_CAUSAL: ReadonlySet<Method> = new Set(['get', 'set', 'delete', 'scan', 'count', 'ttl']);
-/**
- * Longest time that later calls on a key wait for the callback of an `update`, ms. Without a limit,
- * a callback that awaits such a call would deadlock.
- */
-const CHANGE_MS = 250;
 const ONLY_ORDERED = ['at', 'after', 'lease'] as const;
 
 /**
@@ -136,47 +129,38 @@ export class Handle implements Record<Method, unknown> {
     });
   }
 
-  async setr(writes: readonly Write<unknown>[], options: Fenced = NONE): Promise<object> {
-    check('writes', writes, accepted.WRITES);
+  async setr(steps: readonly SetrStep<unknown>[], options: Fenced = NONE): Promise<object> {
+    check('writes', steps, accepted.WRITES);
     options = takeLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
     const format = this.#format;
-    const list = writes.map((write, at): KeyWrite => {
-      const value = write.delete ? null : format.encode(write.value, `writes[${at}].value`);
-      return { ...write, key: format.key(write.key), value };
-    });
+    const list = steps.map((step, at) => format.step(step, at));
     return this.#call('setr', null, options, async (store, left) => {
       if (list.some(({ lease }) => lease !== undefined)) ordered(store, 'the option `lease`');
-      const committed = await store.setr(list, left);
-      return format.isDetailed ? committed : { version: committed.version };
+      try {
+        const committed = await store.setr(list, left);
+        return format.isDetailed ? committed : { version: committed.version, sums: committed.sums };
+      } catch (error) {
+        const key = refusedKeyOf(error);
+        throw key === undefined ? error : Object.assign(error!, { key: format.shown(key) });
+      }
     });
   }
 
   async update(
-    key: Bytes,
-    change: (value: unknown) => unknown,
+    key: Bytes | readonly Bytes[],
+    change: Change,
     options: KeyOptions = NONE,
   ): Promise<object | null> {
     const format = this.#format;
-    const name = format.key(key);
+    const names = Array.isArray(key) ? format.differentKeys(key) : format.key(key as Bytes);
     check('change', change, FUNCTION);
     options = takeLast(arguments.length, 3, options, accepted.UPDATE_OPTIONS);
-    const work = (store: Store, left: KeyOptions, giveWay: () => void): Promise<object | null> =>
-      readAndWrite(store, name, left, async (before, write) => {
-        // Gives `change` a copy, because it may modify its argument and then return undefined. In
-        // that case `update` must return the stored value unmodified.
-        const old = before.found
-          ? format.decode(Buffer.from(asBuffer(before.value)), name)
-          : undefined;
-        const changed = untilAborted(Promise.resolve(change(old)), options.signal);
-        const timer = clock.setTimeout(giveWay, CHANGE_MS);
-        const wanted = await changed.finally(() => clock.clear(timer));
-        if (wanted === undefined) return this.#entryOf(name, before);
-        const value =
-          wanted === DELETE ? null : format.encode(wanted, 'the result of the function `change`');
-        const version = await write(value, options.ttlMs);
-        return value && format.entry({ ...this.#foundOf(name, before), value, version });
-      });
-    return this.#call('update', name, options, (store, left) => alone(store, name, left, work));
+    return this.#call('update', Array.isArray(names) ? null : names, options, (store, left) => {
+      const update = new Update(format, change, left);
+      return Array.isArray(names)
+        ? update.ofKeys(store, names)
+        : update.ofKey(store, names, (result) => this.#foundOf(names, result));
+    });
   }
 
   async clear(range: Range | { readonly all: true }, options: Fenced = NONE): Promise<Cleared> {
@@ -325,6 +309,11 @@ export class Handle implements Record<Method, unknown> {
   text(prefix: Bytes = ''): Handle {
     checkCount(arguments.length, 1);
     return this.#derived(this.#format.nested('text', prefix));
+  }
+
+  bytes(prefix: Bytes = ''): Handle {
+    checkCount(arguments.length, 1);
+    return this.#derived(this.#format.nested('bytes', prefix));
   }
 
   session(token = ''): Handle {
@@ -477,9 +466,9 @@ export class Handle implements Record<Method, unknown> {
     const store = this.#connection.isDirect ? this.#binding.known() : null;
     if (store === null || options === NONE) return store;
     checkOptions(store, options);
-    // A write that is conditional on a lock (`under`) may take several requests, so it has no fast
-    // path.
-    return options.under === undefined ? store : null;
+    // A write that is conditional on a lock (`under`), or keeps a time to live, may take several
+    // requests, so it has no fast path.
+    return options.under === undefined && options.keepTtl !== true ? store : null;
   }
 
   #write(

@@ -18,7 +18,7 @@ import type { Bytes, CallOptions } from './api/calls.js';
 import type { CausalKeys } from './api/causal.js';
 import type { KvsClient } from './api/client.js';
 import type { Origin, Range, Scan, ScanOptions, WatchOptions } from './api/entries.js';
-import type { DeleteOptions, GetOptions, SetOptions, Write } from './api/namespace.js';
+import type { DeleteOptions, GetOptions, SetOptions, SetrStep } from './api/namespace.js';
 import type {
   AfterRevision,
   AtRevision,
@@ -89,7 +89,7 @@ export interface DetailedNamespace extends Omit<OrderedNamespace, Replaced> {
   get(key: Bytes, options?: GetOptions & AtRevision): Promise<DetailedEntry | null>;
   getr(keys: readonly Bytes[]): Promise<(DetailedEntry | null)[]>;
   set(key: Bytes, value: Bytes, options?: SetOptions & WithLease): Promise<DetailedWrite>;
-  setr(writes: readonly Write[]): Promise<Committed>;
+  setr(writes: readonly SetrStep[]): Promise<Committed>;
   delete(
     key: Bytes,
     options?: DeleteOptions,

@@ -5,11 +5,13 @@ import type { Range, ScanOptions, WatchOptions } from './api/entries.js';
 import type { LockOptions } from './api/locks.js';
 import type {
   AddOptions,
+  AddStep,
+  CheckStep,
   DeleteOptions,
   GetOptions,
   SetOptions,
+  SetrStep,
   UpdateOptions,
-  Write,
   WriteOptions,
 } from './api/namespace.js';
 import type {
@@ -31,6 +33,7 @@ import {
   defined,
   either,
   fields,
+  FLAG,
   IS_SET,
   isRecord,
   listOf,
@@ -76,6 +79,12 @@ const lease = optional((value) => (value instanceof Lease ? null : INT64(value))
 const under = optional((value) => (value instanceof Lock ? null : refused(value, 'a Lock')));
 const WRITE = { ...CALL, under };
 const CONDITIONS = { ifAbsent: IS_SET, ifVersion: COUNT };
+const LIFE = { ttlMs: TTL_MS, keepTtl: IS_SET, lease };
+const ADD = { ttlIfNewMs: TTL_MS, ifNotNegative: IS_SET };
+
+function keeping(kind: ArgumentCheck): ArgumentCheck {
+  return either(kind, 'keepTtl', ['ttlMs', 'lease']);
+}
 
 /** Refuses a write whose lock or lease is undefined. */
 function fenced(kind: ArgumentCheck): ArgumentCheck {
@@ -99,29 +108,43 @@ export const GET_OPTIONS = either(
 export const READ_OPTIONS = fields<CallOptions & AtRevision>({ ...CALL, at });
 export const WRITE_OPTIONS = fenced(fields<WriteOptions>(WRITE));
 export const SET_OPTIONS = conditional(
-  fields<SetOptions & WithLease>({ ...WRITE, ...CONDITIONS, ttlMs: TTL_MS, lease }),
+  keeping(fields<SetOptions & WithLease>({ ...WRITE, ...CONDITIONS, ...LIFE })),
 );
 export const DELETE_OPTIONS = conditional(fields<DeleteOptions>({ ...WRITE, ...CONDITIONS }));
 export const UPDATE_OPTIONS = fenced(fields<UpdateOptions>({ ...WRITE, ttlMs: TTL_MS }));
-export const ADD_OPTIONS = fenced(
-  fields<AddOptions>({ ...WRITE, ttlIfNewMs: TTL_MS, ifNotNegative: IS_SET }),
-);
+export const ADD_OPTIONS = fenced(fields<AddOptions>({ ...WRITE, ...ADD }));
 
-const writeFields = { ...CONDITIONS, key: BYTES, value: ANY, delete: IS_SET, ttlMs: TTL_MS, lease };
-const write = either(conditional(fields<object>(writeFields)), 'delete', ['ttlMs', 'lease']);
-const writes = listOf((value) => {
-  const problem = write(value);
+const writeFields = { ...CONDITIONS, ...LIFE, key: BYTES, value: ANY, delete: IS_SET };
+const write = either(
+  conditional(keeping(fields<object>(writeFields))),
+  'delete',
+  Object.keys(LIFE),
+);
+const addStep = fields<AddStep>({ key: BYTES, add: AMOUNT, ...ADD });
+const checkStep = conditional(fields<CheckStep>({ key: BYTES, check: FLAG, ...CONDITIONS }));
+const steps = listOf((value) => {
+  if (isRecord(value) && 'add' in value) return addStep(value);
+  const isCheck = isRecord(value) && 'check' in value;
+  const problem = isCheck ? checkStep(value) : write(value);
   if (problem !== null) return problem;
-  const { value: written, delete: deletes = false } = value as Write;
+  const { value: written, delete: deletes = false, ...given } = value as SetrStep;
+  if (isCheck) {
+    if (given.check === true && (given.ifAbsent === true || 'ifVersion' in given)) return null;
+    const accepted = '`check: true` with `ifVersion` or `ifAbsent: true`';
+    return { path: '', is: 'checks nothing', accepted };
+  }
   if (deletes === (written === undefined)) return null;
   const is = deletes ? 'has both a value and delete' : 'has neither a value nor delete';
-  return { path: '', is, accepted: 'one of the two' };
+  return { path: '', is, accepted: 'one of `value`, `delete`, `add` and `check`' };
 });
-/** An empty list would have no version. */
-export const WRITES: ArgumentCheck = (value) =>
-  Array.isArray(value) && value.length === 0
-    ? { path: '', is: 'is empty', accepted: 'at least one write' }
-    : writes(value);
+/** A list without a write would have no version. */
+export const WRITES: ArgumentCheck = (value) => {
+  const problem = steps(value);
+  const list = value as readonly SetrStep[];
+  if (problem !== null || list.some(({ check }) => check !== true)) return problem;
+  const is = list.length === 0 ? 'is empty' : 'has only checks';
+  return { path: '', is, accepted: 'at least one write' };
+};
 
 const bytes = optional(BYTES);
 const PLACE = { prefix: bytes, start: bytes, end: bytes, key: bytes };
@@ -166,7 +189,7 @@ export const SCAN_OPTIONS = fields<ScanOptions & AtRevision>({
   limit: COUNT,
   reverse: IS_SET,
   keysOnly: IS_SET,
-  cursor: optional(TEXT),
+  cursor: (value) => (value === null ? null : optional(TEXT)(value)),
   at,
 });
 const watch = fields<WatchOptions & AfterRevision>({

@@ -1,4 +1,5 @@
 import { Code, CODES } from '../core/common/codes.js';
+import type { Key } from '../core/common/ids.js';
 import type { Result } from '../core/common/operation.js';
 import type { ErrorCode, FailureOutcome } from './error-code.js';
 
@@ -17,6 +18,13 @@ for (const { name, exitCode, retryable, noEffect } of Object.values(CODES)) {
 }
 // The attempt is not applied again, but the write has taken effect.
 TRAITS.set('ALREADY_RESOLVED', { ...TRAITS.get('OUTCOME_UNKNOWN')!, retryable: false });
+
+const REFUSED_KEYS = new WeakMap<object, Key>();
+
+/** Returns the key of the step because of which a transaction has failed, as a store names it. */
+export function refusedKeyOf(error: unknown): Key | undefined {
+  return REFUSED_KEYS.get(error as object);
+}
 
 /** Every error that the library, the daemons and the command line show (U1). */
 export class KvsError extends Error {
@@ -65,8 +73,9 @@ export class KvsError extends Error {
   }
 
   /** Creates the error of an operation that was refused. */
-  static ofResult({ code, detail, version }: Result): KvsError {
+  static ofResult({ code, detail, version, records }: Result): KvsError {
     const error = KvsError.ofCode(code, detail);
+    if (records.length > 0) REFUSED_KEYS.set(error, records[0]!.key);
     const hasOldest = code === Code.Compacted && version > 0;
     return hasOldest ? Object.assign(error, { oldestRevision: version }) : error;
   }

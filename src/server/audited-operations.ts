@@ -6,6 +6,7 @@ import { Code, CODES } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
 import {
   changesOf,
+  withoutChecks,
   ConditionKind,
   isWrite,
   keysOf,
@@ -125,7 +126,7 @@ export function recordDeletion(log: AuditLog, view: View, deletion: IndirectDele
 function writtenBy(operation: Operation, result: Result): readonly Key[] {
   const { key: space, writes, ordered } = operation;
   // The first key of a transaction is among its writes, too. A lock is not written.
-  if (writes !== null) return changesOf(operation).map(({ key }) => key);
+  if (writes !== null) return withoutChecks(changesOf(operation)).map(({ key }) => key);
   // The primary records the keys of a clear: see `recordDeletion`.
   if (ordered === null) return isOfBucket(operation.kind) ? [] : [operation.key];
   const isRestore = ordered.type === 'restore';

@@ -117,6 +117,11 @@ export class DataDirectory {
     return this.current;
   }
 
+  /** The newest protocol version whose forms the directory may have. */
+  get protocol(): number {
+    return this.versions.protocol;
+  }
+
   get placement(): Placement {
     return this.placed;
   }

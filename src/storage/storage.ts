@@ -4,7 +4,8 @@ import type { Entry } from '../core/protocol/entry.js';
 import type { BucketId, LogId, Sequence } from '../core/common/ids.js';
 import { type DiskUse, isTight } from '../core/protocol/disk-use.js';
 import type { ReplicaMeta } from '../core/protocol/messages.js';
-import type { LogRecord, Unread } from '../core/protocol/outbox.js';
+import { STEPS_PROTOCOL } from '../core/common/operation.js';
+import { type LogRecord, storesSteps, type Unread } from '../core/protocol/outbox.js';
 import type { PlaceId } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
 import { learnersOf, protocolOf, type View } from '../core/view/view.js';
@@ -342,6 +343,9 @@ export class Storage {
     if (record.type === 'view' || record.type === 'viewDelta') {
       const { parameters } = record.type === 'view' ? record.view : record.delta;
       if (parameters !== null) this.directory.useProtocol(protocolOf({ parameters }));
+    } else if (this.directory.protocol < STEPS_PROTOCOL && storesSteps(record)) {
+      // The entries of a primary may arrive before the view that has finalized the upgrade.
+      this.directory.useProtocol(STEPS_PROTOCOL);
     }
     this.log.append(record);
     if (record.type === 'installed') this.log.whenDurable(() => this.store.pinLogEnd());

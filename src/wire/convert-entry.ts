@@ -97,11 +97,17 @@ export function entryFromWire(entry: wire.Entry): Entry {
 }
 
 export function groupMemberToWire(member: GroupMember): wire.GroupMember {
-  return { ...member, client: fromBinary(member.client) };
+  const { client, sums = [], checked = [] } = member;
+  return { ...member, client: fromBinary(client), sums, checked: checked.map(fromBinary) };
 }
 
-export function groupMemberFromWire(member: wire.GroupMember): GroupMember {
-  return { ...member, client: toBinary(member.client) };
+export function groupMemberFromWire({ sums, checked, ...member }: wire.GroupMember): GroupMember {
+  return {
+    ...member,
+    client: toBinary(member.client),
+    ...(sums.length > 0 && { sums }),
+    ...(checked.length > 0 && { checked: checked.map(toBinary) }),
+  };
 }
 
 function bodyToWire(body: TransactionBody): wire.TransactionBody {
@@ -116,6 +122,7 @@ function bodyToWire(body: TransactionBody): wire.TransactionBody {
     commit: body.commit,
     detail: body.detail,
     refusal: (body.refusal ?? 0) as number,
+    sums: body.sums ?? [],
     group: body.group && {
       name: fromBinary(body.group.name),
       members: body.group.members.map(groupMemberToWire),
@@ -135,6 +142,7 @@ function bodyFromWire(body: wire.TransactionBody): TransactionBody {
     commit: body.commit,
     detail: body.detail,
     ...(body.refusal > 0 && { refusal: body.refusal as number as Code }),
+    ...(body.sums.length > 0 && { sums: body.sums }),
     ...(body.group && {
       group: {
         name: toBinary(body.group.name),
@@ -170,6 +178,7 @@ export function metaToWire(meta: ReplicaMeta): wire.ReplicaMeta {
         fingerprint: 0,
         deleted: 0,
         sum: 0,
+        sums: [],
         ...result,
       })),
     })),
@@ -193,8 +202,8 @@ export function metaFromWire(meta: wire.ReplicaMeta): ReplicaMeta {
       client: toBinary(client),
       floor,
       atMs,
-      results: results.map(({ clientSequence, fingerprint, deleted, sum, ...result }) => {
-        return [clientSequence, withOptional(result, fingerprint, deleted, sum)] as const;
+      results: results.map(({ clientSequence, fingerprint, deleted, sum, sums, ...result }) => {
+        return [clientSequence, withOptional(result, fingerprint, deleted, sum, sums)] as const;
       }),
     })),
     intents: meta.intents.map(entryFromWire),

@@ -94,6 +94,7 @@ export function operationToWire(operation: Operation, id: number): wire.Operatio
     reverse: operation.isReverse,
     keysOnly: operation.keysOnly,
     queued: operation.isQueued,
+    ticket: operation.ticket,
     end: fromBinary(operation.end),
     ...(operation.context === null ? {} : { context: contextToWire(operation.context) }),
     ...(operation.ordered === null ? {} : { ordered: orderedToWire(operation.ordered) }),
@@ -164,6 +165,7 @@ export function operationFromWire(
   draft.isReverse = operation.reverse;
   draft.keysOnly = operation.keysOnly;
   draft.isQueued = operation.queued;
+  draft.ticket = operation.ticket;
   draft.end = toBinary(operation.end);
   return draft;
 }
@@ -186,6 +188,7 @@ export function resultToWire(result: Result, id: number): wire.OperationResult {
     participants: result.participants,
     count: result.count,
     ttlMs: result.ttlMs,
+    sums: result.sums,
     log: result.log,
     ballot: result.ballot,
     deletes: result.deletes,
@@ -215,6 +218,7 @@ export function resultFromWire(result: wire.OperationResult): Result {
   draft.participants = result.participants;
   draft.count = result.count;
   draft.ttlMs = result.ttlMs;
+  draft.sums = result.sums;
   draft.log = result.log;
   draft.ballot = result.ballot;
   draft.deletes = result.deletes;

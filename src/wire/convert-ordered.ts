@@ -143,7 +143,7 @@ function stepToWire(step: Step, nested: wire.NestedTransaction[]): wire.OrderedS
   if (step.type === 'put') {
     const { key, value, lease, ttlMs = 0 } = step;
     const { keepsValue = false, keepsLease = false, countOnly = false } = step;
-    const flags = { keepsValue, keepsLease, countOnly };
+    const flags = { keepsValue, keepsLease, countOnly, mayCreate: step.mayCreate ?? false };
     const put = {
       key: fromBinary(key),
       value: asBuffer(value),
@@ -196,8 +196,12 @@ function stepFromWire(
     return { type, key: toBinary(key), ...(grant && { grant: leasedFromWire(grant) }) };
   }
   if (type !== 'put') return { type, range: rangeFromWire(part) };
-  const { key, value, lease, ttlMs, keepsValue, keepsLease, countOnly } = part;
-  const kept = { ...(keepsValue && { keepsValue }), ...(keepsLease && { keepsLease }) };
+  const { key, value, lease, ttlMs, keepsValue, keepsLease, countOnly, mayCreate } = part;
+  const kept = {
+    ...(keepsValue && { keepsValue }),
+    ...(keepsLease && { keepsLease }),
+    ...(mayCreate && { mayCreate }),
+  };
   const more = { ...(ttlMs > 0 && { ttlMs }), ...(countOnly && { countOnly }) };
   return { type, key: toBinary(key), value, lease: int64Of(lease), ...kept, ...more };
 }

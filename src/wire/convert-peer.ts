@@ -173,13 +173,23 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
     toWire: (vote) => ({
       ...vote,
       group: fromBinary(vote.group),
-      refusals: vote.refusals.map((one) => ({ ...one, code: one.code as number })),
+      refusals: vote.refusals.map((one) => {
+        return { ...one, code: one.code as number, key: fromBinary(one.key ?? '') };
+      }),
+      sums: vote.sums ?? [],
     }),
-    fromWire: (value) => ({
+    fromWire: ({ sums, ...value }) => ({
       type: 'vote',
       ...value,
       group: toBinary(value.group),
-      refusals: value.refusals.map((one) => ({ ...one, code: codeFromWire(one.code) })),
+      refusals: value.refusals.map(({ key, ...one }) => {
+        return {
+          ...one,
+          code: codeFromWire(one.code),
+          ...(key.length > 0 && { key: toBinary(key) }),
+        };
+      }),
+      ...(sums.length > 0 && { sums }),
     }),
   },
   groupProbe: ofGroup('groupProbe'),

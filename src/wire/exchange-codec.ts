@@ -119,6 +119,7 @@ export function writeOperation(
     out.endShort(inner);
   }
   if (operation.ttlMs !== 0) out.farNumber(17, operation.ttlMs);
+  if (operation.ticket !== 0) out.farNumber(24, operation.ticket);
   if (identity !== '') out.farAscii(IDENTITY, identity);
   if (ordered !== null) writeOrdered(out, ORDERED, ordered);
   out.end(start, guess);
@@ -240,6 +241,7 @@ function readOperation(
   let timeoutMs = 0;
   let hops = 0;
   let ttlMs = 0;
+  let ticket = 0;
   let named = '';
   let context: Context | null = null;
   let ordered: OrderedRequest | null = null;
@@ -305,6 +307,9 @@ function readOperation(
       case 152:
         firstEpoch = input.varint();
         break;
+      case 192:
+        ticket = input.varint();
+        break;
       case 8 * AFTER + 2:
         input.end = input.lengthEnd();
         while (isPlain && input.at < input.end) {
@@ -367,6 +372,7 @@ function readOperation(
   operation.hops = maySpeakAsServer(identity) ? hops : 0;
   operation.context = context;
   operation.ttlMs = ttlMs;
+  operation.ticket = ticket;
   operation.identity = identity ?? named;
   operation.ordered = ordered;
   take(operation, id);

@@ -117,6 +117,18 @@ export class ProtobufWriter {
     this.end(start, values.length);
   }
 
+  /** Like `packed`, for a field of `sint64`, which is encoded as 0, -1, 1, -2, 2, … */
+  packedSigned(tag: number, values: readonly number[]): void {
+    const start = this.begin(tag, values.length);
+    for (const value of values) {
+      // Twice the number may not be exact, so the first byte is made apart.
+      const half = value < 0 ? -value - 1 : value;
+      this.buffer[this.at++] = 2 * (half % 64) + Number(value < 0) + (half < 64 ? 0 : 0x80);
+      if (half >= 64) this.varint(Math.floor(half / 64));
+    }
+    this.end(start, values.length);
+  }
+
   /** Writes a string of characters 0–255, one byte each. Omits ''. */
   binary(tag: number, text: string): void {
     const { length } = text;

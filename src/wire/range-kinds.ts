@@ -42,7 +42,7 @@ export interface Choice {
 export interface Many {
   readonly kind: 'many';
   readonly most: number;
-  readonly each: Whole | Size | null;
+  readonly each: Whole | Signed | Size | null;
   readonly code: Code;
 }
 

@@ -131,6 +131,7 @@ const EACH_BUCKET = many(MOST_BUCKETS);
 const ROW_BOUND = size(0, ROW_NAME.most + 1);
 const RECORDS = many(65_536);
 const WRITES = many(LIMITS.setrWrites, null, Code.TooLarge);
+const SUMS = many(LIMITS.setrWrites, SIGNED);
 const STEPS = many(LIMITS.setrWrites, null, Code.TooManySteps);
 const BRANCHES = { conditions: STEPS, success: STEPS, failure: STEPS } as const;
 /** A lock comes before the writes that depend on it. */
@@ -293,6 +294,7 @@ const OPERATIONS = {
     hops: whole(0, LIMITS.hops),
     keys: KEYS,
     holdMs: WAIT,
+    ticket: NUMBER,
     ttlMs: whole(0, NO_TTL),
     clock: CLOCK,
     prefix: KEY,
@@ -355,7 +357,8 @@ const OPERATIONS = {
   SetRequest: { key: KEY, value: VALUE, ...CONDITIONAL, ...NUMBERED, ...IN_SESSION, ttlMs: TTL },
   DeleteRequest: { key: KEY, ...CONDITIONAL, ...NUMBERED, ...IN_SESSION },
   AddRequest: { key: KEY, amount: SIGNED, ...NUMBERED, namespace: NAME, ttlIfNewMs: TTL },
-  SetRRequest: { writes: WRITES, ...NUMBERED, namespace: NAME },
+  SetRStep: { key: KEY, value: VALUE, add: SIGNED, ...CONDITIONAL, ttlMs: TTL },
+  SetRRequest: { writes: WRITES, steps: WRITES, ...NUMBERED, namespace: NAME },
   GetRRequest: { keys: KEYS, namespace: NAME },
   ExpireRequest: { namespace: NAME, key: KEY, ttlMs: TTL, ...NUMBERED },
   Range: { prefix: PLAIN_KEY, start: PLAIN_KEY, end: PLAIN_KEY, key: PLAIN_KEY },
@@ -583,6 +586,7 @@ const PEERS = {
     writes: ROWS,
     detail: TEXT,
     refusal: NAMED_OR_NONE,
+    sums: SUMS,
   },
   GroupBody: { name: ID, members: GROUP, versions: VERSIONS },
   GroupMember: {
@@ -592,6 +596,8 @@ const PEERS = {
     home: BUCKET,
     writes: WRITE_COUNT,
     deleted: SMALL,
+    sums: SUMS,
+    checked: KEYS,
   },
   Prepare: {
     ...ROLE,
@@ -638,6 +644,7 @@ const PEERS = {
     revision: NUMBER,
     deleted: NUMBER,
     sum: SIGNED,
+    sums: SUMS,
   },
   ReplicaMeta: {
     sequence: NUMBER,
@@ -695,8 +702,9 @@ const PEERS = {
     prepared: many(LIMITS.groupWrites, GROUP_INDEX),
     deleted: many(LIMITS.groupWrites, WRITE_COUNT),
     refusals: GROUP,
+    sums: many(LIMITS.groupWrites, SIGNED),
   },
-  MemberRefusal: { member: GROUP_INDEX, code: NAMED, detail: TEXT },
+  MemberRefusal: { member: GROUP_INDEX, code: NAMED, detail: TEXT, key: KEY },
   Decide: { ...TRANSACTION, versions: VERSIONS },
   DecideAck: TRANSACTION,
   DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS, members: GROUP },

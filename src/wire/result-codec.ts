@@ -22,7 +22,10 @@ const EMPTY_VALUE = new Uint8Array(0);
 /** Adds a result to a response. */
 export function writeResult(out: ProtobufWriter, result: Result, id: number): void {
   const { ordered } = result;
-  const isRare = result.context !== null || (ordered !== null && !isHotAnswer(ordered));
+  const isRare =
+    result.context !== null ||
+    result.sums.length > 0 ||
+    (ordered !== null && !isHotAnswer(ordered));
   if (result.detail !== '' || result.passed !== '' || result.snapshot !== null || isRare) {
     const bytes = wire.OperationResult.encode(resultToWire(result, id)).finish();
     out.reserve(bytes.length + OVERHEAD_BYTES);

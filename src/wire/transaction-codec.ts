@@ -19,13 +19,14 @@ import { RANGES } from './ranges.js';
  */
 
 /** Tags: field number times eight, plus the wire type (0 a number, 2 bytes). */
-const Tag = { participants: 18, writes: 26, detail: 42, group: 66 } as const;
+const Tag = { participants: 18, writes: 26, detail: 42, group: 66, sums: 74 } as const;
 /** Upper limit for all fields except writes, participants and the detail. */
 const OVERHEAD_BYTES = 64;
 const NUMBER_BYTES = 5;
 const VERSION_BYTES = 8;
 const WRITE_BYTES = 6;
 const MOST_BUCKET = 2 ** 32 - 1;
+const NO_KEYS: readonly Key[] = [];
 const EMPTY_VALUE = new Uint8Array(0);
 
 export function writeTransaction(out: ProtobufWriter, tag: number, body: TransactionBody): void {
@@ -41,9 +42,10 @@ export function writeTransaction(out: ProtobufWriter, tag: number, body: Transac
   out.reserve(small);
   out.boolean(32, commit);
   out.bytes(Tag.detail, detail);
-  // Refusals are rare, so `readTransaction` leaves them to the generated code.
+  // `readTransaction` leaves refusals, sums and checks to the generated code.
   out.number(48, body.refusal ?? 0);
   if (body.group !== undefined) writeGroup(out, body.group);
+  if (body.sums !== undefined) writeSums(out, Tag.sums, body.sums);
   out.end(start, guess);
 }
 
@@ -68,7 +70,18 @@ function writeMember(out: ProtobufWriter, tag: number, member: GroupMember): voi
   out.number(32, member.home);
   out.number(40, member.writes);
   out.number(48, member.deleted);
+  if (member.sums !== undefined) writeSums(out, 58, member.sums);
+  for (const key of member.checked ?? NO_KEYS) {
+    out.reserve(OVERHEAD_BYTES + key.length);
+    out.binary(66, key);
+  }
   out.end(start, MEMBER_BYTES);
+}
+
+function writeSums(out: ProtobufWriter, tag: number, sums: readonly number[]): void {
+  // Also for the fields of the entry that follow.
+  out.reserve(2 * OVERHEAD_BYTES + sums.length * VERSION_BYTES);
+  out.packedSigned(tag, sums);
 }
 
 /** Writes a write of an entry or of an operation. Without a condition both fields of it are 0. */

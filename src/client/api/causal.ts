@@ -28,6 +28,8 @@ export interface CausalNamespace<V = Buffer>
   json<T = unknown>(prefix?: Bytes): CausalNamespace<T>;
   /** See `Namespace.text`. */
   text(prefix?: Bytes): CausalNamespace<string>;
+  /** See `Namespace.bytes`. */
+  bytes(prefix?: Bytes): CausalNamespace;
 }
 
 /**
@@ -41,4 +43,6 @@ export interface CausalSession<V = Buffer> extends CausalKeys<V> {
   json<T = unknown>(prefix?: Bytes): CausalSession<T>;
   /** Returns a handle of the same session: see `Namespace.text`. */
   text(prefix?: Bytes): CausalSession<string>;
+  /** Returns a handle of the same session: see `Namespace.bytes`. */
+  bytes(prefix?: Bytes): CausalSession;
 }

@@ -64,8 +64,8 @@ export interface ScanOptions extends CallOptions {
   readonly reverse?: boolean | undefined;
   /** The servers send no values, and the entries have none. */
   readonly keysOnly?: boolean | undefined;
-  /** The `cursor` of a scan with the same range and direction; '': from the beginning. */
-  readonly cursor?: string | undefined;
+  /** The `cursor` of a scan with the same range and direction; '' or null: from the beginning. */
+  readonly cursor?: string | null | undefined;
 }
 
 /** The entries of a range, fetched page by page as they are needed. It needs no closing. */

@@ -20,6 +20,8 @@ export interface KvsError extends Error {
   readonly hint: string;
   /** With `COMPACTED` in an ordered namespace: the oldest revision to read at or watch after. */
   readonly oldestRevision?: number;
+  /** The key of the step of a `setr` that cannot be done, without the prefix of the handle. */
+  readonly key?: string | Buffer;
 }
 
 /** For `instanceof`, which also holds between the ES module and CommonJS forms of the package. */

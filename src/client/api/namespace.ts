@@ -47,8 +47,14 @@ export interface Expiry {
   readonly ttlMs?: number | undefined;
 }
 
+/** Instead of a time to live. */
+export interface KeptExpiry {
+  /** An existing key keeps its expiry time, or its lease. A new key gets the default. */
+  readonly keepTtl?: boolean | undefined;
+}
+
 /** The options of `Namespace.set`. */
-export interface SetOptions extends WriteOptions, Conditions, Expiry {}
+export interface SetOptions extends WriteOptions, Conditions, Expiry, KeptExpiry {}
 
 /** The options of `Namespace.delete`. */
 export interface DeleteOptions extends WriteOptions, Conditions {}
@@ -69,14 +75,44 @@ export interface AddOptions extends WriteOptions {
 
 /** One key of a `setr`: a value to write, or `delete`. `More`: further fields beside a value. */
 export type Write<V = Buffer, More = unknown> = Conditions & { readonly key: Bytes } & (
-    | (Expiry & More & { readonly value: Input<V>; readonly delete?: false | undefined })
+    | (Expiry &
+        KeptExpiry &
+        More & { readonly value: Input<V>; readonly delete?: false | undefined })
     | { readonly delete: true; readonly value?: undefined }
   );
 
-/** The result of `Namespace.set` and `Namespace.setr`. */
+/** A step of a `setr` that adds to a counter, as `Namespace.add` does. */
+export interface AddStep extends Pick<AddOptions, 'ttlIfNewMs' | 'ifNotNegative'> {
+  /** The counter. If it does not exist, it counts as 0. */
+  readonly key: Bytes;
+  /** The whole number to add. */
+  readonly add: number;
+}
+
+/** A step of a `setr` that only has a condition. It needs the permission to read its key. */
+export interface CheckStep extends Conditions {
+  /** The key, which is not changed. */
+  readonly key: Bytes;
+  /** Tells the step from a write whose value is missing. */
+  readonly check: true;
+}
+
+/** One key of a `setr`: a write, an add or a check. */
+export type SetrStep<V = Buffer, More = unknown> =
+  | (Write<V, More> & { readonly add?: undefined; readonly check?: undefined })
+  | (AddStep & Partial<Readonly<Record<'value' | 'delete' | 'check' | keyof Conditions, never>>>)
+  | (CheckStep & Partial<Readonly<Record<'value' | 'delete' | 'add', never>>>);
+
+/** The result of `Namespace.set`. */
 export interface Written {
   /** The version that the written keys have now. */
   readonly version: number;
+}
+
+/** The result of `Namespace.setr`. */
+export interface Committed extends Written {
+  /** The sum of each add, in the order of the steps. */
+  readonly sums: readonly number[];
 }
 
 /** The result of `Namespace.delete`. */
@@ -121,14 +157,22 @@ export interface Namespace<V = Buffer> {
    */
   getr(keys: readonly Bytes[], options?: CallOptions): Promise<(Entry<V> | null)[]>;
 
-  /** Writes a value, and resolves when it is durable. Replaces the key's time to live. */
+  /** Writes a value, and resolves when it is durable. Replaces the time to live by default. */
   set(key: Bytes, value: Input<V>, options?: SetOptions): Promise<Written>;
 
   /**
-   * Writes or deletes 1 to 256 different keys and up to 3 MiB: all or none. An empty list is
-   * `INVALID`. It waits in a queue while other transactions hold one of the keys.
+   * Writes, deletes, adds to or checks up to 256 different keys and 3 MiB: all or none. If a step
+   * cannot be done, the `key` of the error names it. A list without a change is `INVALID`. It waits
+   * in a queue while other transactions hold one of the keys, so concurrent adds do not conflict.
+   *
+   * @example
+   * const { sums } = await shop.setr([
+   *   { key: 'stock', add: -1, ifNotNegative: true },
+   *   { key: 'price', check: true, ifVersion: price.version },
+   *   { key: 'order/7', value: order, ifAbsent: true },
+   * ]);
    */
-  setr(writes: readonly Write<V>[], options?: WriteOptions): Promise<Written>;
+  setr(writes: readonly SetrStep<V>[], options?: WriteOptions): Promise<Committed>;
 
   /**
    * Reads a value, and writes what `change` returns unless another write intervened. In that case
@@ -154,6 +198,20 @@ export interface Namespace<V = Buffer> {
     change: (value: V | undefined) => Update<V> | PromiseLike<Update<V>>,
     options?: UpdateOptions,
   ): Promise<Entry<V> | null>;
+  /**
+   * Reads 1 to 256 different keys at one instant, and writes what `change` returns unless one of
+   * them has changed, even one that is absent or only read. `change` returns an array with an
+   * `Update` for each key, or `undefined` to write nothing. The result has the entry that each key
+   * has afterwards, or null. `T`: the types of the values, if they differ.
+   *
+   * @example
+   * await balances.update(['ann', 'bob'], ([ann = 0, bob = 0]) => [ann - 10, bob + 10]);
+   */
+  update<T extends readonly V[] = V[]>(
+    keys: readonly Bytes[],
+    change: (values: Values<NoInfer<T>>) => Updates<NoInfer<T>> | PromiseLike<Updates<NoInfer<T>>>,
+    options?: UpdateOptions,
+  ): Promise<{ -readonly [I in keyof T]: Entry<T[I]> | null }>;
 
   /** Deletes a key. A key that does not exist is not an error. */
   delete(key: Bytes, options?: DeleteOptions): Promise<Deleted>;
@@ -235,7 +293,17 @@ export interface Namespace<V = Buffer> {
 
   /** Like `json`, for values that are UTF-8 text. */
   text(prefix?: Bytes): Namespace<string>;
+
+  /** Like `json`, for values that are bytes. */
+  bytes(prefix?: Bytes): Namespace;
 }
 
 /** What the function of an `update` returns: a value, `DELETE`, or `undefined` for no change. */
 export type Update<V> = Input<V> | typeof DELETE | undefined;
+
+/** What the function of an `update` of several keys gets: `undefined` for an absent key. */
+export type Values<T extends readonly unknown[]> = { -readonly [I in keyof T]: T[I] | undefined };
+
+/** What the function of an `update` of several keys returns. */
+export type Updates<T extends readonly unknown[]> =
+  { readonly [I in keyof T]: Update<T[I]> } | undefined;

@@ -13,7 +13,8 @@ import type {
   GetOptions,
   Namespace,
   SetOptions,
-  Write,
+  SetrStep,
+  Committed,
   WriteOptions,
   Written,
 } from './namespace.js';
@@ -214,7 +215,7 @@ export interface OrderedNamespace<V = Buffer> extends Namespace<V> {
   /** As in `Namespace`, with the option `lease`. */
   set(key: Bytes, value: Input<V>, options?: SetOptions & WithLease): Promise<Written>;
   /** As in `Namespace`; each write may have a `lease`. */
-  setr(writes: readonly Write<V, WithLease>[], options?: WriteOptions): Promise<Written>;
+  setr(writes: readonly SetrStep<V, WithLease>[], options?: WriteOptions): Promise<Committed>;
   /** As in `Namespace`, with the option `at`. */
   scan(
     range?: Range,
@@ -230,6 +231,8 @@ export interface OrderedNamespace<V = Buffer> extends Namespace<V> {
   json<T = unknown>(prefix?: Bytes): OrderedNamespace<T>;
   /** See `Namespace.text`. */
   text(prefix?: Bytes): OrderedNamespace<string>;
+  /** See `Namespace.bytes`. */
+  bytes(prefix?: Bytes): OrderedNamespace;
 
   /**
    * Runs `do` if all conditions hold, and otherwise `else`, atomically. If the lock in `under` is

@@ -2,7 +2,7 @@ import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
 import { int64Of } from '../../core/common/int64.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { Result } from '../../core/common/operation.js';
+import { namingKey, NO_SUMS, Result } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
 import {
   answerAt,
@@ -39,6 +39,7 @@ import type { Connection } from '../connection.js';
 import { OperationFactory } from '../store/operation-factory.js';
 import type { StoreConnection } from '../store/store-connection.js';
 import { checkedSum, hasCode } from '../store/retries.js';
+import { assertSteps, isNewStep } from '../store/steps.js';
 import { ScanPosition } from '../scan/position.js';
 import { untilAnswered } from '../signals.js';
 import {
@@ -133,7 +134,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     read: (result: Result) => T,
   ): Promise<T> {
     const { under, ttlMs, keeps, lease = keeps?.lineage?.lease ?? 0 } = options;
-    if (under === undefined && ttlMs === undefined && lease === 0) {
+    if (under === undefined && ttlMs === undefined && lease === 0 && options.keepTtl !== true) {
       const kind = value === null ? OperationKind.Delete : OperationKind.Set;
       const operation = this.factory.make(kind, this.prefix + key, value, options);
       return this.connection.send(operation, options, read, this.isOrdered);
@@ -146,7 +147,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     });
   }
 
-  async getr(keys: readonly Key[], options: CallOptions & AtRevision): Promise<FoundKey[]> {
+  async getr(keys: readonly Key[], options: KeyReadOptions): Promise<FoundKey[]> {
     const ranges = keys.map(rangeOfKey);
     if (keys.length > LIMITS.getrKeys) {
       const limit = LIMITS.getrKeys;
@@ -164,7 +165,12 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
 
   async setr(writes: readonly KeyWrite[], options: Fenced): Promise<Committed> {
     const { ordered, epoch } = await this.commit(writes, options);
-    return { txid: String(ordered.revision), version: ordered.revision, participants: 1, epoch };
+    const { revision: version, results } = ordered;
+    const changes = writes.filter(({ check }) => check !== true);
+    const sums = changes.flatMap(({ add }, at) => {
+      return add === undefined ? NO_SUMS : checkedSum(results[at]?.versions[0]?.value ?? null, add);
+    });
+    return { txid: String(version), version, participants: 1, epoch, sums };
   }
 
   async add(
@@ -174,8 +180,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     options: Fenced & AddConditions,
   ): Promise<Sum> {
     const { ifNotNegative = false } = options;
-    const lease = ttlMs > 0 && { ifNew: expiry(ttlMs) };
-    const step = { type: 'add', key, amount, ifNotNegative, ...lease } as const;
+    const step = stepOf({ key, value: null, add: amount, ifNotNegative, ttlMs });
     const { revision, results, leases } = (await this.transact({ success: [step] }, options))
       .ordered;
     const value = checkedSum(results[0]?.versions[0]?.value ?? null, amount, ifNotNegative);
@@ -329,10 +334,10 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     );
   }
 
-  ask(ordered: OrderedRequest, options: CallOptions): Promise<Answered> {
-    const { timeoutMs = this.connection.timeoutMs } = options;
+  ask(ordered: OrderedRequest, options: KeyReadOptions): Promise<Answered> {
+    const { timeoutMs = this.connection.timeoutMs, ticket, isQueued } = options;
     const leastMs = 'waitMs' in ordered ? 2 * ordered.waitMs : 0;
-    const parts = { ordered, timeoutMs: Math.max(timeoutMs, leastMs) };
+    const parts = { ordered, timeoutMs: Math.max(timeoutMs, leastMs), ticket, isQueued };
     const operation = this.factory.make(kindOf(ordered), this.prefix, null, parts);
     return this.connection.send(operation, options, answered, this.isOrdered);
   }
@@ -361,14 +366,19 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
         `${LIMITS.setrWrites}`;
       throw KvsError.ofCode(Code.TooLarge, why);
     }
-    const parts = { conditions: writes.flatMap(conditionsOf), success: writes.map(stepOf) };
+    if (writes.some(isNewStep)) assertSteps(this.connection);
+    const success = writes.filter(({ check }) => check !== true).map(stepOf);
+    const parts = { conditions: writes.flatMap(conditionsOf), success };
     const result = await this.transact({ ...parts, isBare: true }, options);
     if (result.ordered.succeeded) return result;
     const why =
       writes.length === 1
-        ? 'the key does not have the expected version'
+        ? {
+            detail: 'the key does not have the expected version',
+            records: namingKey(writes[0]!.key),
+          }
         : await this.unmetAt(result.ordered.revision, parts.conditions, options);
-    throw KvsError.ofCode(Code.ConditionNotMet, why);
+    throw KvsError.ofResult(Result.of({ code: Code.ConditionNotMet, ...why }));
   }
 
   /** Names the condition that failed at a revision, which the answer of a transaction omits. */
@@ -376,7 +386,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     revision: Revision,
     conditions: readonly Comparison[],
     { signal, timeoutMs }: CallOptions,
-  ): Promise<string> {
+  ): Promise<Partial<Result>> {
     const options = { ...PLAIN_READ, revision, keysOnly: true };
     const success = conditions.map(({ range }) => ({ type: 'read', range, options }) as const);
     // The refusal is certain, so a failure of this read must not replace it.
@@ -387,13 +397,10 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
       const { range, number } = conditions[at]!;
       const version = versions[0]?.modified ?? 0;
       if (version === number) continue;
-      return unmetVersion(
-        this.prefix + range.start,
-        { exists: version > 0, version },
-        Number(number),
-      );
+      const detail = unmetVersion(range.start, { exists: version > 0, version }, Number(number));
+      return { detail, records: namingKey(range.start) };
     }
-    return 'a key does not have the expected version';
+    return { detail: 'a key does not have the expected version' };
   }
 
   private read(
@@ -450,8 +457,15 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
 }
 
 /** Returns the step of a transaction that carries out a write, without its conditions. */
-export function stepOf({ key, value, ttlMs, lease = 0 }: KeyWrite): Step {
+export function stepOf(write: KeyWrite): Step {
+  const { key, value, ttlMs, lease = 0, add: amount, ifNotNegative = false } = write;
+  if (amount !== undefined) {
+    return { type: 'add', key, amount, ifNotNegative, ...(ttlMs && { ifNew: expiry(ttlMs) }) };
+  }
   if (value === null) return { type: 'delete', range: rangeOfKey(key) };
+  if (write.keepTtl === true) {
+    return { type: 'put', key, value, lease: 0, keepsLease: true, mayCreate: true };
+  }
   if (ttlMs !== undefined) return { type: 'put', key, value, ...expiry(ttlMs) };
   return { type: 'put', key, value, lease: typeof lease === 'object' ? lease.id : int64Of(lease) };
 }
@@ -480,7 +494,7 @@ function conditionsOf({ key, ifAbsent = false, ifVersion }: KeyWrite): Compariso
   const number = ifAbsent ? 0 : ifVersion;
   if (number === undefined) return [];
   const { Equal: relation } = Relation;
-  return [{ range: only(key), field: Field.Modified, relation, number, value: NO_BYTES }];
+  return [{ range: rangeOfKey(key), field: Field.Modified, relation, number, value: NO_BYTES }];
 }
 
 function answered(result: Result): Answered {

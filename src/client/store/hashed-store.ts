@@ -4,6 +4,7 @@ import type { Key } from '../../core/common/ids.js';
 import {
   type ConditionalWrite,
   ConditionKind,
+  isAddOrCheck,
   KEPT_TTL,
   Result,
 } from '../../core/common/operation.js';
@@ -28,7 +29,7 @@ import type { CallPlace } from '../call-order.js';
 import { clearHashed, clearListed } from './clear.js';
 import type { StoreConnection } from './store-connection.js';
 import { conditionOf, OperationFactory, type OperationParts } from './operation-factory.js';
-import { backOff, checkedSum, hasCode, readAndWrite } from './retries.js';
+import { backOff, checkedSum, hasCode } from './retries.js';
 import { HashedPages } from '../scan/hashed-pages.js';
 import { ScanPosition } from '../scan/position.js';
 import {
@@ -46,7 +47,9 @@ import {
   type Store,
   kindOfRead,
 } from './store.js';
+import { assertSteps, isNewStep } from './steps.js';
 import { alone } from './turns.js';
+import { readAndWrite } from './updates.js';
 import { Timeout } from '../timeout.js';
 import { KeyWatch } from '../watch/key-watch.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
@@ -84,10 +87,11 @@ export class HashedStore implements Store {
     options: KeyOptions,
     read: (result: Result) => T,
   ): Promise<T> {
-    const { under, keeps } = options;
+    const { under, keeps, keepTtl = false } = options;
     // Sends a plain write if possible. A write that depends on a lock, or keeps the old value's
     // expiry time, must be a transaction.
-    if (under === undefined && (keeps === undefined || keeps.ttlMs + this.space.ttlMs === 0)) {
+    const keepsExpiry = keepTtl || (keeps !== undefined && keeps.ttlMs + this.space.ttlMs > 0);
+    if (under === undefined && !keepsExpiry) {
       const kind = value === null ? OperationKind.Delete : OperationKind.Set;
       return this.ask(kind, this.stored(key), value, options, read);
     }
@@ -98,7 +102,7 @@ export class HashedStore implements Store {
     });
   }
 
-  getr(keys: readonly Key[], options: CallOptions): Promise<FoundKey[]> {
+  getr(keys: readonly Key[], options: KeyReadOptions): Promise<FoundKey[]> {
     const reads = { keys: keys.map((key) => this.stored(key)), holdMs: 0 };
     return this.ask(OperationKind.GetR, reads.keys[0]!, null, { ...options, reads }, (result) => {
       const view = this.connection.views.view!;
@@ -112,9 +116,9 @@ export class HashedStore implements Store {
 
   setr(writes: readonly KeyWrite[], options: Fenced): Promise<Committed> {
     const list = writes.map((write) => this.conditional(write));
-    return this.commit(list, options, ({ version, participants, epoch }, number) => {
+    return this.commit(list, options, ({ version, participants, epoch, sums }, number) => {
       const client = Buffer.from(this.connection.clientId, 'latin1').toString('hex');
-      return { txid: `${client}-${number}`, version, participants, epoch };
+      return { txid: `${client}-${number}`, version, participants, epoch, sums };
     });
   }
 
@@ -124,7 +128,7 @@ export class HashedStore implements Store {
       const parts = { ...options, ttlMs };
       return this.ask(OperationKind.Add, this.stored(key), toDecimal(amount), parts, sumIn);
     }
-    return alone(this, key, options, (store, left) => {
+    return alone(this, [key], options, (store, left) => {
       // An add that depends on a lock is sent as a read and a compare-and-set. The server does not
       // see an add, so the client enforces `ifNotNegative` (the sum must not fall below 0).
       const plain = { ...left, ifNotNegative: undefined };
@@ -213,8 +217,15 @@ export class HashedStore implements Store {
   }
 
   private conditional(write: KeyWrite): ConditionalWrite {
-    const { value, ttlMs } = write;
-    const [condition, ifVersion] = conditionOf(write);
+    let { value, ttlMs } = write;
+    let [condition, ifVersion] = conditionOf(write);
+    if (isNewStep(write)) assertSteps(this.connection);
+    if (write.keepTtl === true) ttlMs = KEPT_TTL;
+    if (write.check === true) condition = ConditionKind.Check;
+    if (write.add !== undefined) {
+      value = toDecimal(write.add);
+      if (condition === ConditionKind.None) condition = ConditionKind.Add;
+    }
     const plain = { key: this.stored(write.key), value, condition, ifVersion };
     return ttlMs === undefined || value === null ? plain : { ...plain, ttlMs };
   }
@@ -233,8 +244,10 @@ export class HashedStore implements Store {
     const timeout = Timeout.of(connection, options);
     const writes = under === undefined ? changes : [this.partOf(under), ...changes];
     // Lock keys are in a named namespace, which a server with an old view may not know yet. So the
-    // request carries the epoch of the client's view, and such a server waits for that view.
-    const context = under && factory.viewContext;
+    // request carries the epoch of the client's view, and such a server waits for that view. The
+    // same holds for the protocol version of adds and checks.
+    const needsView = under !== undefined || changes.some(isAddOrCheck);
+    const context = needsView ? factory.viewContext : undefined;
     // After a conflict, holds this call's place in the queue of calls on its keys, so that later
     // calls cannot overtake the retries.
     let kept: CallPlace | undefined;

@@ -41,7 +41,8 @@ export interface OperationParts extends CallOptions, AllConditions, Expiry, Part
   readonly writes?: readonly ConditionalWrite[];
   readonly reads?: ReadSet;
   readonly context?: Context | undefined;
-  readonly isQueued?: boolean;
+  readonly isQueued?: boolean | undefined;
+  readonly ticket?: number | undefined;
 }
 
 /** Makes the operations of one store. A write gets its number when it is first sent. */
@@ -81,6 +82,7 @@ export class OperationFactory {
     operation.isReverse = options.isReverse ?? false;
     operation.keysOnly = options.keysOnly ?? false;
     operation.isQueued = options.isQueued ?? false;
+    operation.ticket = options.ticket ?? 0;
     return operation;
   }
 

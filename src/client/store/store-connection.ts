@@ -9,5 +9,6 @@ export interface StoreConnection extends Pick<
   Connection,
   'timeoutMs' | 'mostMs' | 'clientId' | 'order' | 'send' | 'originOf'
 > {
-  readonly views: Pick<ViewSource, 'view' | 'clusterId' | 'watch'>;
+  readonly views: Pick<ViewSource, 'view' | 'clusterId' | 'watch'> &
+    Partial<Pick<ViewSource, 'revalidate'>>;
 }

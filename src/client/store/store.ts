@@ -44,8 +44,8 @@ export interface Store {
     read: (result: Result) => T,
   ): Promise<T>;
   /** Returns the keys that exist. `keys`: at least one, all different. */
-  getr(keys: readonly Key[], options: CallOptions & AtRevision): Promise<FoundKey[]>;
-  /** `writes`: at least one. */
+  getr(keys: readonly Key[], options: KeyReadOptions): Promise<FoundKey[]>;
+  /** `writes`: at least one that is no check. */
   setr(writes: readonly KeyWrite[], options: Fenced): Promise<Committed>;
   /** `ttlMs`: that of a key that the call creates; 0: the default of the namespace. */
   add(key: Key, amount: number, ttlMs: number, options: Fenced & AddConditions): Promise<Sum>;
@@ -81,6 +81,8 @@ export interface KeyReadOptions extends GetOptions, AtRevision, Timed {
   readonly keysOnly?: boolean;
   /** See `Operation.isQueued`. */
   readonly isQueued?: boolean;
+  /** See `Operation.ticket`. */
+  readonly ticket?: number;
 }
 
 /** Returns the kind of operation with which every store reads a key. */
@@ -91,6 +93,7 @@ export function kindOfRead({ confirm }: KeyReadOptions): OperationKind {
 /** What a write may ask for beside its value. */
 interface WriteFields extends AllConditions, Expiry {
   readonly lease?: LeaseId | { readonly id: LeaseId };
+  readonly keepTtl?: boolean | undefined;
 }
 
 export interface KeyOptions extends Fenced, WriteFields {
@@ -100,11 +103,15 @@ export interface KeyOptions extends Fenced, WriteFields {
 
 export interface KeyWrite extends WriteFields {
   readonly key: Key;
-  /** Null deletes the key. */
+  /** Null deletes the key, unless the step is an add or a check. */
   readonly value: Uint8Array | null;
+  /** The number to add. `ttlMs` then applies to a key that it creates. */
+  readonly add?: number | undefined;
+  /** The key is not changed. */
+  readonly check?: boolean | undefined;
 }
 
-export interface Committed extends Pick<Result, 'version' | 'participants' | 'epoch'> {
+export interface Committed extends Pick<Result, 'version' | 'participants' | 'epoch' | 'sums'> {
   readonly txid: string;
 }
 

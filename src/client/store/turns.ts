@@ -17,18 +17,18 @@ const LATE = 'no result in time: the call waited for an earlier call of this cli
 /** Gets the options with the running timeout, and a function that lets later calls begin. */
 type Work<Options, T> = (store: Store, options: Options, giveWay: () => void) => Promise<T>;
 
-/** Runs work after the earlier calls on a key or a range, and before the later ones. */
+/** Runs work after the earlier calls on keys or a range, and before the later ones. */
 export function alone<Options extends CallOptions, T>(
   store: Store,
-  keys: Key | KeyRange,
+  keys: readonly Key[] | KeyRange,
   options: Options,
   work: Work<Options, T>,
 ): Promise<T> {
   const space = keyIn(store.space.number, '');
   const scope =
-    typeof keys === 'string'
-      ? { keys: [space + keys], ranges: [] }
-      : { keys: [], ranges: [storedRange(space, keys)] };
+    'start' in keys
+      ? { keys: [], ranges: [storedRange(space, keys)] }
+      : { keys: keys.map((key) => space + key), ranges: [] };
   return inTurn(store.exempt(), options, (order, onTurn) => order.hold(scope, onTurn), work);
 }
 

@@ -21,11 +21,13 @@ export function met(condition: ConditionKind, ifVersion: Version, current: Curre
     case ConditionKind.IfMissing:
       return !current.exists;
     case ConditionKind.IfVersion:
+    case ConditionKind.Check:
       return current.exists ? current.version === ifVersion : ifVersion === 0;
     case ConditionKind.KeepsValue:
       return current.exists;
     case ConditionKind.IfHeld:
     case ConditionKind.IfNotNegative:
+    case ConditionKind.Add:
       // These do not depend on the version of a record.
       return false;
   }

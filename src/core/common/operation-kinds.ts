@@ -36,6 +36,7 @@ export const Part = {
   Snapshot: 64,
   End: 128,
   Ordered: 256,
+  Ticket: 512,
 } as const;
 
 /** Groups of gates, as bits. `operations/admission.ts` has the gates, in their order. */
@@ -92,21 +93,22 @@ export const LABELS = [
 type Label = (typeof LABELS)[number];
 
 const { Value, Ttl, After, Writes, Reads, Queued, Snapshot, End, Ordered } = Part;
+const OfUpdate = Queued | Part.Ticket;
 const { Arrival, Turn, Confirm, Write, Lock, Pause, Resolved, Lease } = Gate;
 const Kind = OperationKind;
 const BOTH = ['ordered', 'causal'] as const;
 
 /** A kind without a row does not compile. */
 export const TRAITS = {
-  [Kind.Get]: row('get', 'read', 'key', BOTH, After | Queued, Turn | Lock | Lease),
+  [Kind.Get]: row('get', 'read', 'key', BOTH, After | OfUpdate, Turn | Lock | Lease),
   [Kind.ConfirmedGet]: row('get', 'read', 'key', ['ordered'], 0, Confirm | Lock | Lease),
-  [Kind.GetR]: row('getr', 'read', 'keys', [], Reads, Lock | Lease),
+  [Kind.GetR]: row('getr', 'read', 'keys', [], Reads | OfUpdate, Lock | Lease),
   [Kind.ScanLog]: row('scan', 'read', 'log', ['causal'], 0, Resolved | Lease),
   [Kind.Count]: row('count', 'read', 'log', ['causal'], End, Resolved | Lease),
   [Kind.Follow]: row('watch', 'read', 'bucket', [], Ordered, Lease),
   // These two pass `Lease` later, where their step or request needs it.
   [Kind.Snapshot]: row('other', 'read', 'log', ['causal'], Snapshot, 0),
-  [Kind.OrderedRead]: row('other', 'read', 'space', ['ordered'], Ordered, 0),
+  [Kind.OrderedRead]: row('other', 'read', 'space', ['ordered'], Ordered | OfUpdate, 0),
   [Kind.Set]: row('set', 'write', 'key', BOTH, After | Value | Ttl, Write | Lock | Pause),
   [Kind.Delete]: row('delete', 'write', 'key', BOTH, After, Write | Lock | Pause),
   [Kind.Add]: row('add', 'write', 'key', [], After | Value | Ttl, Write | Lock | Pause),

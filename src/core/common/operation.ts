@@ -26,15 +26,19 @@ export const ConditionKind = {
    * as written at the clock `ifVersion`, or just after the delete that it replaces.
    */
   IfMissing: 5,
-  /** Only for an add: the sum is at least 0. */
+  /** Only for an add: the sum is at least 0. In a `setr` it is an `Add` with that condition. */
   IfNotNegative: 6,
+  /** Only in a `setr`: the value is a number to add, and the time to live is that of a new key. */
+  Add: 7,
+  /** Only in a `setr`: like `IfVersion`, for a key that is not changed. The value is null. */
+  Check: 8,
 } as const;
 export type ConditionKind = (typeof ConditionKind)[keyof typeof ConditionKind];
 
 /** No record has this version, so a write with this condition tests a server without an effect. */
 export const NO_SUCH_VERSION = Number.MAX_SAFE_INTEGER;
 
-/** One key of a transaction (`setr`); a null `value` deletes it. */
+/** One key of a transaction (`setr`); a null `value` deletes it, unless it is only checked. */
 export interface ConditionalWrite {
   readonly key: Key;
   readonly value: Uint8Array | null;
@@ -45,6 +49,41 @@ export interface ConditionalWrite {
    * the value expires when the one that it replaces would.
    */
   readonly ttlMs?: number;
+}
+
+/** The first protocol version with adds and checks in a `setr`. */
+export const STEPS_PROTOCOL = 2;
+export const BEFORE_STEPS = {
+  why:
+    'the cluster has not finished its upgrade to kvs 0.2, so it does not support `add`, `check` ' +
+    'and `keepTtl` in a transaction, or an update of several keys',
+  hint: 'upgrade all servers and view leaders, and run `kvs-client upgrade finalize`',
+} as const;
+
+export function isAdd({ condition }: Partial<ConditionalWrite>): boolean {
+  return condition === ConditionKind.Add || condition === ConditionKind.IfNotNegative;
+}
+
+export function isCheck({ condition }: ConditionalWrite): boolean {
+  return condition === ConditionKind.Check;
+}
+
+/** True for the steps of a `setr` that need `STEPS_PROTOCOL`. */
+export function isAddOrCheck(write: ConditionalWrite): boolean {
+  return isAdd(write) || isCheck(write);
+}
+
+/** Returns the steps that change their keys. */
+export function withoutChecks(steps: readonly ConditionalWrite[]): readonly ConditionalWrite[] {
+  return steps.some(isCheck) ? steps.filter((step) => !isCheck(step)) : steps;
+}
+
+/** Why a transaction aborts. */
+export interface Refusal {
+  readonly code: Code;
+  readonly detail: string;
+  /** The key of the step that cannot be done, if that is the reason. */
+  readonly key?: Key;
 }
 
 export const KEPT_TTL = LIMITS.ttlMs + 1;
@@ -60,7 +99,7 @@ export function lockOf({ writes }: Pick<Operation, 'writes'>): ConditionalWrite 
   return first?.condition === ConditionKind.IfHeld ? first : null;
 }
 
-/** Returns what a `setr` writes. All of these keys are hashed keys. */
+/** Returns what a `setr` writes or checks. All of these keys are hashed keys. */
 export function changesOf(operation: Pick<Operation, 'writes'>): readonly ConditionalWrite[] {
   const { writes } = operation;
   return (lockOf(operation) === null ? writes : writes?.slice(1)) ?? NO_WRITES;
@@ -154,9 +193,12 @@ export class Operation {
   readonly keysOnly: boolean;
   /**
    * The get of an update that waits behind the other updates of its key: see `UpdateTurns`. Or a
-   * `setr` whose client wants to know that it waits for other ones: see `stillQueued`.
+   * `setr` whose client wants to know that it waits for other ones: see `stillQueued`. Or a read of
+   * several keys that reserves them for its `ticket`.
    */
   readonly isQueued: boolean;
+  /** The age of the update that this read is for: see `UpdateReservations`. 0: none. */
+  readonly ticket: number;
 
   private constructor(kind: OperationKind, key: Key) {
     this.kind = kind;
@@ -187,6 +229,7 @@ export class Operation {
     this.isReverse = false;
     this.keysOnly = false;
     this.isQueued = false;
+    this.ticket = 0;
   }
 
   /** Returns an operation whose other fields are empty, for the caller to assign. */
@@ -235,6 +278,7 @@ export function readdressed(
   draft.isReverse = operation.isReverse;
   draft.keysOnly = operation.keysOnly;
   draft.isQueued = operation.isQueued;
+  draft.ticket = operation.ticket;
   return draft;
 }
 
@@ -301,6 +345,7 @@ export function sizeOf(
 }
 
 export const NO_RECORDS: readonly AnsweredRecord[] = [];
+export const NO_SUMS: readonly number[] = [];
 /** Why a write under a lock is refused. */
 export const LOCK_LOST = 'the lock was lost, so nothing was written';
 /** Why an operation is refused that names earlier writes in `after`. */
@@ -335,6 +380,7 @@ export class Result {
   /** Server that holds the key; in a refusal the server that is believed to hold it. */
   readonly server: Ordinal;
   readonly detail: string;
+  /** In the refusal of a transaction, the key of its `Refusal`: see `namingKey`. */
   readonly records: readonly AnsweredRecord[];
   readonly more: boolean;
   /** The key after which the next page begins, unless that is the last record's; otherwise ''. */
@@ -351,6 +397,8 @@ export class Result {
   readonly count: number;
   /** Remaining time to live of the key of a get or add, ms; 0: unlimited. */
   readonly ttlMs: number;
+  /** The sum of each add of a `setr`, in the order of its steps. */
+  readonly sums: readonly number[];
   readonly snapshot: SnapshotAnswer | null;
   /** The log of a `ScanLog`, a clear or a step of a snapshot. */
   readonly log: LogId;
@@ -377,6 +425,7 @@ export class Result {
     this.lineage = null;
     this.count = 0;
     this.ttlMs = 0;
+    this.sums = NO_SUMS;
     this.snapshot = null;
     this.log = 0;
     this.ballot = 0;
@@ -399,6 +448,18 @@ export class Result {
     result.epoch = view.epoch;
     result.bucket = bucket;
     result.server = self;
+    return result;
+  }
+
+  /** Returns the answer to a transaction that aborts. The key has no prefix of a namespace. */
+  static aborted(
+    server: Responder,
+    bucket: BucketId,
+    { code, detail, key }: Refusal,
+  ): Draft<Result> {
+    const result = Result.from(server, bucket, code);
+    result.detail = detail;
+    if (key !== undefined) result.records = namingKey(key);
     return result;
   }
 
@@ -442,6 +503,11 @@ export function refused(
   result.server = server;
   result.detail = detail;
   return result;
+}
+
+/** Returns the `records` of a refusal because of a key, which has no prefix of a namespace. */
+export function namingKey(key: Key): readonly AnsweredRecord[] {
+  return [{ key, value: new Uint8Array(0), version: 0 }];
 }
 
 /**

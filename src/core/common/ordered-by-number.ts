@@ -11,6 +11,10 @@ export class OrderedByNumber<T> {
   private numbers: number[] = [];
   private values: (T | undefined)[] = [];
   private head = 0;
+  /** Sum of the weights of the values. */
+  weight = 0;
+
+  constructor(private readonly weightOf: (value: T) => number = () => 1) {}
 
   get size(): number {
     return this.numbers.length - this.head;
@@ -30,7 +34,8 @@ export class OrderedByNumber<T> {
     } else if (this.numbers[at] !== number) {
       this.numbers.splice(at, 0, number);
       this.values.splice(at, 0, value);
-    }
+    } else return;
+    this.weight += this.weightOf(value);
   }
 
   delete(number: number): void {
@@ -38,6 +43,7 @@ export class OrderedByNumber<T> {
     if (this.numbers[at] !== number) return;
     if (at === this.head) this.dropFirst();
     else {
+      this.weight -= this.weightOf(this.values[at]!);
       this.numbers.splice(at, 1);
       this.values.splice(at, 1);
     }
@@ -48,13 +54,11 @@ export class OrderedByNumber<T> {
     while (this.head < this.numbers.length && this.numbers[this.head]! < number) this.dropFirst();
   }
 
-  /** Drops all but the `count` highest numbers. Returns the one from which on they are kept. */
-  keepLast(count: number): number {
-    const { numbers, head } = this;
-    if (count >= this.size) return numbers[head] ?? 0;
-    const lowest = numbers[numbers.length - count] ?? numbers.at(-1)! + 1;
-    this.deleteBelow(lowest);
-    return lowest;
+  /** Keeps the highest numbers, up to this weight. Returns the one from which on they are kept. */
+  keepLast(weight: number): number {
+    const end = this.size === 0 ? 0 : this.numbers.at(-1)! + 1;
+    while (this.weight > weight) this.dropFirst();
+    return this.numbers[this.head] ?? end;
   }
 
   /** All entries, in ascending order of their numbers. */
@@ -65,6 +69,7 @@ export class OrderedByNumber<T> {
   }
 
   private dropFirst(): void {
+    this.weight -= this.weightOf(this.values[this.head]!);
     this.values[this.head] = undefined;
     this.head += 1;
     if (this.head > SLACK && this.head * 2 > this.numbers.length) {

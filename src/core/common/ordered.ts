@@ -112,6 +112,8 @@ export type KeyStep =
       /** The key must exist, and keeps its value or its lease. */
       readonly keepsValue?: boolean;
       readonly keepsLease?: boolean;
+      /** With `keepsLease`: a key that does not exist is created, without a lease. */
+      readonly mayCreate?: boolean;
       /** The result has no versions. */
       readonly countOnly?: boolean;
     }

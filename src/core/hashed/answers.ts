@@ -4,10 +4,11 @@ import type { Environment } from '../protocol/server-context.js';
 import type { BucketId } from '../common/ids.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { toDecimal } from '../common/decimal.js';
-import { type Draft, type Operation, Result } from '../common/operation.js';
+import { type Draft, namingKey, NO_SUMS, type Operation, Result } from '../common/operation.js';
 import { OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { bare } from '../records/stored-value.js';
+import { plainKey } from '../view/namespace.js';
 
 const EMPTY = new Uint8Array(0);
 
@@ -27,6 +28,9 @@ export function writtenBy(
     result.detail = detail;
     result.participants = participants.length;
     result.count = entry.deleted;
+    result.sums = transaction.sums ?? NO_SUMS;
+    const isOfStep = result.code === Code.ConditionNotMet || result.code === Code.CannotAdd;
+    if (isOfStep) result.records = namingKey(plainKey(entry.key));
     if (operation.kind === OperationKind.Clear) {
       result.log = log.id;
       result.more = entry.key !== '';
@@ -63,6 +67,7 @@ export function recalled(
   result.found = found;
   result.version = version;
   result.count = deleted;
+  result.sums = known.sums ?? NO_SUMS;
   result.previous = previous;
   // The table does not have where the step stopped, so the next one begins at the same key.
   result.more = write === OperationKind.Clear;

@@ -10,10 +10,12 @@ import {
   type ConditionalWrite,
   ConditionKind,
   type Operation,
+  type Refusal,
   type StoredRecord,
   Result,
   sizeOf,
   LOCK_LOST,
+  withoutChecks,
 } from '../common/operation.js';
 import { type Entry, type EntryDetails, EntryKind } from '../protocol/entry.js';
 import type { DedupResult } from '../protocol/messages.js';
@@ -22,7 +24,6 @@ import type { Primary } from '../replication/primary.js';
 import type { LogHostWith } from '../replication/replication-context.js';
 import { bucketOf } from '../view/key-location.js';
 import { logOf } from '../view/log-layout.js';
-import { unmetIn } from '../view/unmet-condition.js';
 import { AbsentKeys } from './absent-keys.js';
 import { recalled, writtenBy } from './answers.js';
 import { Clears } from './clears.js';
@@ -253,32 +254,38 @@ export class HashedKeys {
     const asked = changesOf(operation);
     const keys = asked.map(({ key }) => key);
     if (!serving.admission.passes(Gate.Lock | Gate.Pause, request, operation)) return;
-    const excess = serving.replaced.excessOf(asked);
+    const changes = withoutChecks(asked);
+    const excess = serving.replaced.excessOf(changes);
     const fits = excess === '';
     if (fits) this.records.endWhatIsDue(keys);
-    const abort = fits ? this.abortOf(operation, asked) : { code: Code.TooLarge, detail: excess };
+    const abort: Refusal | null = fits
+      ? this.abortOf(operation, asked)
+      : { code: Code.TooLarge, detail: excess };
     const commit = abort === null;
-    const writes = commit ? this.records.stored(asked) : [];
+    const writes = commit ? this.records.stored(changes) : [];
+    const sums = commit ? this.records.sumsIn(changes, writes) : undefined;
     const version = state.version + 1;
     const home = state.bucketOf(first);
     const plain = { coordinatorBucket: home, participants: [home], writes, commit, detail: '' };
-    const body = commit ? plain : { ...plain, detail: abort.detail, refusal: abort.code };
-    const details = commit ? { deleted: this.records.deletedBy(asked) } : null;
-    const entry = serving.log(EntryKind.Commit, version, details, operation, first, null, body);
+    const outcome = commit ? sums && { sums } : { detail: abort.detail, refusal: abort.code };
+    const body = outcome ? { ...plain, ...outcome } : plain;
+    const details = commit ? { deleted: this.records.deletedBy(changes) } : null;
+    const key = abort?.key ?? first;
+    const entry = serving.log(EntryKind.Commit, version, details, operation, key, null, body);
     serving.answerAtCommit(request, operation, entry);
   }
 
   /**
-   * Returns why the transaction must abort: its client has lost the lock that it names, or a
-   * condition fails. Otherwise null.
+   * Returns why the transaction must abort: its client has lost the lock that it names, or a step
+   * cannot be done. Otherwise null.
    */
-  private abortOf(
-    operation: Operation,
-    asked: readonly ConditionalWrite[],
-  ): { readonly code: Code; readonly detail: string } | null {
+  private abortOf(operation: Operation, asked: readonly ConditionalWrite[]): Refusal | null {
     if (this.serving.hasLost(operation)) return { code: Code.LockLost, detail: LOCK_LOST };
-    const detail = unmetIn(asked, (key) => this.records.current(key));
-    return detail === '' ? null : { code: Code.ConditionNotMet, detail };
+    for (const step of asked) {
+      const refusal = this.records.unmet(step);
+      if (refusal !== null) return refusal;
+    }
+    return null;
   }
 
   /** Logs the entry of a write, and answers the write once that is committed. */

@@ -1,11 +1,16 @@
-import type { Current } from '../common/condition.js';
+import { violated } from '../common/assert.js';
+import { Code } from '../common/codes.js';
+import { type Current, met } from '../common/condition.js';
+import { fromDecimal, sumOf, toDecimal } from '../common/decimal.js';
 import type { Key, Version } from '../common/ids.js';
 import { isOfBucket, OperationKind, Gate } from '../common/operation-kinds.js';
 import {
   type ConditionalWrite,
   ConditionKind,
   type Draft,
+  isAdd,
   type Operation,
+  type Refusal,
   type StoredRecord,
   type Result,
   KEPT_TTL,
@@ -17,6 +22,9 @@ import type { HostWith } from '../protocol/server-context.js';
 import { FETCH_BYTES, type NeededRow } from '../protocol/outbox.js';
 import { hasBucket } from '../view/bucket-spans.js';
 import { bucketOf } from '../view/key-location.js';
+import { plainKey } from '../view/namespace.js';
+import { failedAdd, unmetVersion } from '../view/unmet-condition.js';
+import type { Counters } from '../transactions/served-log.js';
 import { logsPrevious } from './replaced-values.js';
 import { Expiry } from './expiry.js';
 import type { HashedLog } from './hashed-log.js';
@@ -100,19 +108,56 @@ export class HashedRecords {
   coldForWrites(writes: readonly (Partial<ConditionalWrite> & { key: Key })[]): NeededRow[] {
     const { store, view } = this.host;
     const cold: NeededRow[] = [];
-    for (const { key, condition, ttlMs } of writes) {
+    for (const write of writes) {
+      const { key, condition, ttlMs } = write;
       const bucket = bucketOf(key, view);
       const isKept = condition === ConditionKind.KeepsValue || ttlMs === KEPT_TTL;
-      const readsValue = isKept || condition === ConditionKind.IfMissing || logsPrevious(key, view);
+      const isRead = isKept || condition === ConditionKind.IfMissing || isAdd(write);
+      const readsValue = isRead || logsPrevious(key, view);
       const row = { bucket, key, isHead: !(readsValue && store.isSlow) };
       if (hasBucket(this.primary.state.buckets, bucket) && !store.warm(row)) cold.push(row);
     }
     return cold;
   }
 
-  /** Returns what the log stores for the writes of a transaction. */
-  stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[] {
-    return writes.map((write) => this.storedWrite(write));
+  /** Returns why a step of a transaction cannot be done, or null. Throws DamagedBucket. */
+  unmet(step: ConditionalWrite, counters?: Counters): Refusal | null {
+    const { key, condition, ifVersion } = step;
+    // A write without a condition reads nothing, so it can also replace a record that is damaged
+    // beyond repair (D7).
+    if (condition === ConditionKind.None) return null;
+    if (isAdd(step)) {
+      const sum = sumAfter(counters?.get(key) ?? this.newest(key), step);
+      if (typeof sum === 'number') return null;
+      return { code: sum.code, detail: failedAdd(plainKey(key), sum.detail), key };
+    }
+    const current = this.current(key);
+    if (met(condition, ifVersion, current)) return null;
+    const detail = unmetVersion(plainKey(key), current, ifVersion);
+    return { code: Code.ConditionNotMet, detail, key };
+  }
+
+  /** Returns what the log stores for the writes of a transaction, none of which is `unmet`. */
+  stored(writes: readonly ConditionalWrite[], counters?: Counters): readonly EntryWrite[] {
+    return writes.map((one) =>
+      isAdd(one) ? this.storedSum(one, counters) : this.storedWrite(one),
+    );
+  }
+
+  /** Returns the sums of the adds among the writes; undefined if there are none. */
+  sumsIn(writes: readonly ConditionalWrite[], stored: readonly EntryWrite[]): number[] | undefined {
+    if (!writes.some(isAdd)) return undefined;
+    const added = stored.filter((_, at) => isAdd(writes[at]!));
+    return added.map(({ value }) => fromDecimal(bare({ value: value! }))!);
+  }
+
+  private storedSum(add: ConditionalWrite, counters?: Counters): EntryWrite {
+    const { key, ttlMs = 0 } = add;
+    const record = counters?.get(key) ?? this.newest(key);
+    const sum = sumAfter(record, add);
+    if (typeof sum !== 'number') violated('an add is stored only if it has a sum');
+    const text = toDecimal(sum);
+    return { key, value: record ? renewed(record, text) : this.expiry.stamped(key, text, ttlMs) };
   }
 
   /** Returns what the log stores for a write of a transaction. */
@@ -200,6 +245,14 @@ export class HashedRecords {
 function writtenIn({ value, transaction }: Entry, key: Key, version: Version): StoredRecord {
   const write = transaction?.writes.findLast((one) => one.key === key);
   return { key, value: write?.value ?? value ?? EMPTY, version };
+}
+
+function sumAfter(
+  record: StoredRecord | undefined,
+  { value, condition }: ConditionalWrite,
+): ReturnType<typeof sumOf> {
+  const before = record === undefined ? null : bare(record);
+  return sumOf(before, fromDecimal(value) ?? 0, condition === ConditionKind.IfNotNegative);
 }
 
 /** Returns the stored form of a value that expires when the one in the record does. */

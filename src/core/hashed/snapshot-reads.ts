@@ -235,7 +235,7 @@ export const TOO_MUCH =
 
 /** The part has no bucket epoch, because that of the client belongs to one bucket only. */
 function partOf(
-  { hops, context, identity }: Operation,
+  { hops, context, identity, ticket, isQueued }: Operation,
   keys: readonly Key[],
   holdMs: number,
   timeoutMs: number,
@@ -248,6 +248,8 @@ function partOf(
   operation.reads = reads;
   operation.context = context;
   operation.identity = identity;
+  operation.ticket = ticket;
+  operation.isQueued = isQueued;
   return operation;
 }
 

@@ -2,7 +2,15 @@ import { Code } from '../common/codes.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { OperationKind, Gate, isRead, TRAITS } from '../common/operation-kinds.js';
-import { changesOf, keepsValue, type Operation, OUT_OF_ORDER } from '../common/operation.js';
+import {
+  BEFORE_STEPS,
+  changesOf,
+  isAddOrCheck,
+  keepsValue,
+  type Operation,
+  OUT_OF_ORDER,
+  STEPS_PROTOCOL,
+} from '../common/operation.js';
 import { putsOf, reservePercentOf, type Space } from '../common/ordered.js';
 import type { HashedRecords } from '../hashed/hashed-records.js';
 import type { ReplacedValues } from '../hashed/replaced-values.js';
@@ -22,8 +30,10 @@ import type { Primary } from '../replication/primary.js';
 import type { HostWith } from '../protocol/server-context.js';
 import type { Participant } from '../transactions/participant.js';
 import { stillQueued } from '../transactions/waiting-votes.js';
+import { protocolOf } from '../view/view.js';
 import type { NewClients } from './new-clients.js';
 import type { UncommittedRequests } from './uncommitted-requests.js';
+import { UpdateReservations } from './update-reservations.js';
 import { isOverdue, UpdateTurns } from './update-turns.js';
 import type { WaitingForCommit } from './waiting-for-commit.js';
 import { WritePauses } from './write-pauses.js';
@@ -70,6 +80,7 @@ interface AdmissionCallbacks {
  */
 export class Admission implements Gates {
   readonly turns = new UpdateTurns();
+  private readonly reservations: UpdateReservations;
   private readonly pauses = new WritePauses();
   /** For each waiting range read, the two-phase commits that were unresolved when it arrived. */
   private readonly awaited = new Map<number, { sinceMs: number; names: readonly string[] }>();
@@ -85,7 +96,9 @@ export class Admission implements Gates {
     private readonly primary: Primary,
     private readonly serving: AdmissionCallbacks,
     private readonly host: HostWith<'requests' | 'peers' | 'parking' | 'quotas'>,
-  ) {}
+  ) {
+    this.reservations = new UpdateReservations(primary.state.id, host);
+  }
 
   /**
    * Runs the admission checks (gates) for the operation's kind, and returns true if the operation
@@ -109,12 +122,14 @@ export class Admission implements Gates {
     if (gates & Arrival) verdict ??= this.ready();
     if (gates & Arrival) verdict ??= this.coldRows(operation, space);
     if (gates & Turn) verdict ??= this.callOrder(operation);
+    if (gates & Arrival) verdict ??= this.reservation(request, operation);
     if (gates & Turn) verdict ??= this.updateTurn(request, operation);
     if (gates & Confirm) verdict ??= this.confirmation(request);
     if (space !== undefined) verdict ??= this.restore(operation, space);
     if (gates & (Write | Open)) verdict ??= this.openLog(operation);
     if (gates & Write) verdict ??= this.duplicate(operation);
     if (gates & Write) verdict ??= this.callOrder(operation);
+    if (gates & Write) verdict ??= this.protocol(operation);
     if (gates & Write) verdict ??= this.clientIds(operation);
     if (gates & Write) verdict ??= this.keptValues(operation);
     if (gates & Write) verdict ??= this.freeSpace(operation);
@@ -195,6 +210,15 @@ export class Admission implements Gates {
     return isRead(kind) && last > 0 ? awaitCommit(last, 'again') : PROCEED;
   }
 
+  /** Lets the read of an update wait for older updates of several keys. */
+  private reservation(request: number, operation: Operation): Verdict {
+    if (operation.ticket === 0) return PROCEED;
+    const verdict = this.reservations.admit(request, operation);
+    // A place in the queues for locked keys would block the transaction that the read waits for.
+    if (verdict !== PROCEED) this.serving.participant.waiting.deleteOperation(request);
+    return verdict;
+  }
+
   /**
    * Lets contending read-modify-write updates read a key one at a time, so that their writes do not
    * conflict: see `UpdateTurns`.
@@ -267,6 +291,15 @@ export class Admission implements Gates {
     if (first !== 'new') return { type: 'repeat', first };
     const sequence = this.serving.pending.find(client, clientSequence);
     return sequence === undefined ? PROCEED : awaitCommit(sequence, 'written');
+  }
+
+  /** Replicas of the former release cannot follow the entries of adds and checks (C1). */
+  private protocol({ writes, context }: Operation): Verdict {
+    const { view } = this.host;
+    if (protocolOf(view) >= STEPS_PROTOCOL || writes?.some(isAddOrCheck) !== true) return PROCEED;
+    return (context?.epoch ?? 0) > view.epoch
+      ? wait('this server waits for the latest cluster configuration')
+      : refuse(Code.IncompatibleBuild, `${BEFORE_STEPS.why}; ${BEFORE_STEPS.hint}`);
   }
 
   /**
@@ -417,13 +450,14 @@ export class Admission implements Gates {
   }
 
   get isWaiting(): boolean {
-    return this.isConfirming || this.pauses.any;
+    return this.isConfirming || this.pauses.any || this.reservations.any;
   }
 
   tick(): void {
     const { now } = this.host;
     this.turns.sweep(now);
     this.retryWaiting();
+    this.reservations.sweep();
     this.pauses.sweep(now);
     for (const [request, { sinceMs }] of this.awaited) {
       if (now - sinceMs < LIMITS.timeoutMs) break;

@@ -1,7 +1,7 @@
 import type { Key } from '../common/ids.js';
 
 /** Time for a read, the function of an update, and the commit of its write, ms. */
-const TURN_MS = 250;
+export const TURN_MS = 250;
 /** A turn without a write admits this many times more reads to the next one. */
 const GROWTH = 16;
 /** Keys of a log that have turns. Reads of further keys do not wait. */

@@ -2,6 +2,8 @@ import { Code } from '../common/codes.js';
 import { sumOf, toDecimal } from '../common/decimal.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
+import type { Refusal } from '../common/operation.js';
+import { failedAdd } from '../view/unmet-condition.js';
 import {
   type Branches,
   type Comparison,
@@ -70,7 +72,7 @@ export class Evaluation {
   /** The leases that the steps grant for their keys. */
   readonly grants: LeaseGrant[] = [];
   /** If set, the transaction must have no effect, and the other fields are incomplete. */
-  refusal: { readonly code: Code; readonly detail: string } | null = null;
+  refusal: Refusal | null = null;
   /** If not 0, the refusal is that a step reads at this revision. */
   unreadable: Revision = 0;
   /** True if the refusal is that of an add. */
@@ -224,13 +226,13 @@ export class Evaluation {
 
   private put(step: StepOf<'put'>, before: KeyVersion | undefined): StepResult | null {
     const { key, ttlMs = 0, keepsValue = false, keepsLease = false } = step;
-    if (before === undefined && (keepsValue || keepsLease)) {
+    if (before === undefined && (keepsValue || (keepsLease && step.mayCreate !== true))) {
       const why =
         "the put asks to keep the key's current value or lease, but the key does not exist";
       return this.refuse(Code.KeyNotFound, why);
     }
     const value = keepsValue ? this.base.whole(before!).value! : step.value;
-    const lease = keepsLease ? before!.lease : step.lease;
+    const lease = keepsLease ? (before?.lease ?? 0) : step.lease;
     if (step.lease !== 0 && ttlMs > 0) this.grants.push({ lease, ttlMs });
     this.write(before, key, value, lease);
     return this.resultOf(step, before === undefined ? NO_VERSIONS : [before]);
@@ -242,7 +244,8 @@ export class Evaluation {
     const sum = sumOf(before?.value ?? null, amount, step.ifNotNegative);
     if (typeof sum !== 'number') {
       this.hasFailedAdd = true;
-      return this.refuse(sum.code, sum.detail);
+      this.refusal = { code: sum.code, detail: failedAdd(key, sum.detail), key };
+      return null;
     }
     const { lease = 0 } = before ?? ifNew ?? {};
     if (before === undefined && ifNew !== undefined) this.grants.push(ifNew);

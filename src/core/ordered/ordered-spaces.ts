@@ -2,7 +2,12 @@ import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
 import type { Key, Sequence } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { type ConditionalWrite, type Operation, Result } from '../common/operation.js';
+import {
+  type ConditionalWrite,
+  type Operation,
+  type Refusal,
+  Result,
+} from '../common/operation.js';
 import { isOfBucket, isRead, OperationKind, Gate } from '../common/operation-kinds.js';
 import {
   answerAt,
@@ -40,7 +45,7 @@ import { Readings } from './readings.js';
 import { isChangedBy, rangeQueueOf, ReadSets } from './read-sets.js';
 import { BEING_RESTORED, Restores } from './restores.js';
 import { SpaceRows } from './space-rows.js';
-import type { Refusal, SpaceWriter } from './space-writer.js';
+import type { SpaceWriter } from './space-writer.js';
 import {
   type BareOf,
   type Former,
@@ -295,9 +300,7 @@ export class OrderedSpaces implements SpaceWriter {
     if (refusal !== null) return refusal;
     // Another request with the same number must not get keys that were not checked for it (S2).
     const isAlike = operation.ordered.type === 'transact' && logged.prefix === space.prefix;
-    if (isAlike && logged.ofAdd) {
-      return Object.assign(Result.from(this.host, space.bucket, logged.ofAdd.code), logged.ofAdd);
-    }
+    if (isAlike && logged.ofAdd) return Result.aborted(this.host, space.bucket, logged.ofAdd);
     return this.resultOf(space, isAlike ? answer : { ...answer, results: [] });
   }
 

@@ -1,14 +1,12 @@
 import type { Space, KeyVersion, OrderedAnswer } from '../common/ordered.js';
 import type { Key, Sequence } from '../common/ids.js';
 import type { Former, RangeTombstone } from './rows.js';
-import type { Operation, Result } from '../common/operation.js';
+import type { Operation, Refusal } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { RangeList } from '../records/range-lists.js';
 import type { ReadSets } from './read-sets.js';
 import type { SpaceRows } from './space-rows.js';
 import type { UncommittedAnswers } from './uncommitted-answers.js';
-
-export type Refusal = Pick<Result, 'code' | 'detail'>;
 
 /** Writes to the ordered namespaces of a log, for their transactions, leases and history. */
 export interface SpaceWriter {

@@ -182,8 +182,7 @@ export class OrderedTransactions {
         this.spaces.answer(request, space, answerAt(revision, this.answerOf(space, outcome.value)));
       } else if (outcome.type === 'read' && outcome.value.hasFailedAdd && !hasChanged) {
         // Release 0.1.0 skips such an add, so a transaction that it has logged may have changes.
-        const { code, detail } = outcome.value.refusal!;
-        host.requests.refuse(request, log.id, code, detail);
+        host.requests.answer(request, Result.aborted(host, space.bucket, outcome.value.refusal!));
       } else {
         const why =
           `the transaction ${hasChanged ? 'took effect' : 'changed nothing'}, but the values ` +

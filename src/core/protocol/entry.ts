@@ -60,6 +60,8 @@ export interface TransactionBody {
   readonly refusal?: Code;
   /** Set for the intent, the decision and the resolve of a two-phase commit. */
   readonly group?: GroupBody;
+  /** Set for a commit in one log that has adds: their sums. */
+  readonly sums?: readonly number[];
 }
 
 /** One transaction of a group. It has the same index in all entries and messages of the group. */
@@ -73,6 +75,10 @@ export interface GroupMember {
   readonly writes: number;
   /** Number of existing keys that it deletes: in an intent those of the log, in a decision all. */
   readonly deleted: number;
+  /** Set if it has adds: their sums, in an intent those of the log, in a decision all. */
+  readonly sums?: readonly number[];
+  /** Set in an intent if it has checks: their keys, which are locked and not written. */
+  readonly checked?: readonly Key[];
 }
 
 export interface GroupBody {
@@ -84,12 +90,21 @@ export interface GroupBody {
 }
 
 const NO_MEMBERS: readonly GroupMember[] = [];
-/** Most bytes of an encoded member or version. */
+/** Most bytes of an encoded member without its lists, and of a version or a sum. */
 export const MEMBER_BYTES = 48;
-const VERSION_BYTES = 8;
+const NUMBER_BYTES = 8;
 
 export function membersOf({ transaction }: Entry): readonly GroupMember[] {
   return transaction?.group?.members ?? NO_MEMBERS;
+}
+
+export function hasAddsOrChecks(member: GroupMember): boolean {
+  return (member.sums ?? member.checked) !== undefined;
+}
+
+/** True if the entry has fields that need `STEPS_PROTOCOL`. */
+export function hasSteps(entry: Entry): boolean {
+  return entry.transaction?.sums !== undefined || membersOf(entry).some(hasAddsOrChecks);
 }
 
 /** Returns the writes of each member. */
@@ -207,10 +222,15 @@ export function hasFound({ previous }: Entry): boolean {
 export function entryBytes({ key, value, transaction, replaced }: Entry): number {
   const bytes = key.length + (value?.length ?? 0) + (replaced.length > 0 ? sizeOf(replaced) : 0);
   if (transaction === null) return bytes;
-  const { writes, group } = transaction;
-  const ofGroup =
-    group && MEMBER_BYTES * group.members.length + VERSION_BYTES * group.versions.length;
-  return bytes + sizeOf(writes) + (ofGroup ?? 0);
+  const { writes, group, sums } = transaction;
+  const numbers = (sums?.length ?? 0) + (group?.versions.length ?? 0);
+  const members = group?.members.reduce((sum, member) => sum + memberBytes(member), 0) ?? 0;
+  return bytes + sizeOf(writes) + NUMBER_BYTES * numbers + members;
+}
+
+function memberBytes({ sums, checked }: GroupMember): number {
+  const keys = checked?.reduce((sum, key) => sum + NUMBER_BYTES + key.length, 0) ?? 0;
+  return MEMBER_BYTES + NUMBER_BYTES * (sums?.length ?? 0) + keys;
 }
 
 /** Bytes of the keys and values that the entries store. Deletes count as 0. */

@@ -15,8 +15,7 @@ import type {
   Sequence,
   Version,
 } from '../common/ids.js';
-import type { ConditionalWrite, StoredRecord } from '../common/operation.js';
-import type { Code } from '../common/codes.js';
+import type { ConditionalWrite, Refusal, StoredRecord } from '../common/operation.js';
 import type { Usage } from '../common/shares.js';
 import type { Term, Terms } from '../view/terms.js';
 import type { Seal, View, ViewDelta } from '../view/view.js';
@@ -204,6 +203,8 @@ export interface DedupResult {
   readonly deleted?: number;
   /** The answer to an add. */
   readonly sum?: number;
+  /** The answer to the adds of a `setr`. */
+  readonly sums?: readonly number[];
 }
 
 /** One client's row of the deduplication table, as it is stored and sent. */
@@ -433,11 +434,9 @@ export interface VoteProgress extends GroupPart {
   readonly isMissing: boolean;
 }
 
-export interface MemberRefusal {
+export interface MemberRefusal extends Refusal {
   /** Index in the group. */
   readonly member: number;
-  readonly code: Code;
-  readonly detail: string;
 }
 
 /** A member that is neither prepared nor refused leaves the group. */
@@ -450,6 +449,8 @@ export interface Vote extends GroupPart {
   /** For each of these, the number of existing keys that it deletes. */
   readonly deleted: readonly number[];
   readonly refusals: readonly MemberRefusal[];
+  /** The sums of the adds of the prepared members, in their order. Absent if they have none. */
+  readonly sums?: readonly number[];
 }
 
 export interface Decide extends GroupPart {

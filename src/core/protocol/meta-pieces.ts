@@ -1,5 +1,6 @@
 import { type Entry, entryBytes } from './entry.js';
 import type { ReplicaMeta, DedupRow } from './messages.js';
+import { weightOf } from './request-results.js';
 
 /** Most bytes of a client, of one of its results, and of an entry beside its keys and values. */
 const CLIENT_BYTES = 48;
@@ -59,7 +60,7 @@ function portionsOf<T>(rows: readonly T[], sizeOf: (row: T) => number, limitByte
 }
 
 function clientBytes({ results }: DedupRow): number {
-  return CLIENT_BYTES + RESULT_BYTES * results.length;
+  return results.reduce((sum, [, one]) => sum + RESULT_BYTES * weightOf(one), CLIENT_BYTES);
 }
 
 function loggedBytes(entry: Entry): number {

@@ -1,5 +1,5 @@
 import type { CausalChange } from './causal-change.js';
-import type { Entry } from './entry.js';
+import { type Entry, hasSteps } from './entry.js';
 import type { EntryRun } from './entry-run.js';
 import type { BucketId, Key, LogId, Ordinal, Sequence, Version } from '../common/ids.js';
 import type { ReplicaMeta, LeaderMessage, PeerMessage } from './messages.js';
@@ -45,6 +45,16 @@ export type LogRecord =
   | { readonly type: 'view'; readonly view: View }
   /** Follows the latest earlier view in the log or in the checkpoint. */
   | { readonly type: 'viewDelta'; readonly delta: ViewDelta };
+
+/** True if the record has a form that needs `STEPS_PROTOCOL`. */
+export function storesSteps(record: LogRecord): boolean {
+  if (record.type !== 'installed') {
+    return record.type === 'entries' && record.run.entries.some(hasSteps);
+  }
+  const { intents, dedup } = record.meta;
+  const hasSums = dedup.some(({ results }) => results.some(([, { sums }]) => sums !== undefined));
+  return hasSums || intents.some(hasSteps);
+}
 
 /** Records that a server has to read before it releases the copy of another one (M2). */
 export interface Unread {

@@ -1,6 +1,6 @@
 import type { BucketId, ClientId } from '../common/ids.js';
 import type { DedupResult, DedupRow } from './messages.js';
-import type { Draft } from '../common/operation.js';
+import { type Draft, NO_SUMS } from '../common/operation.js';
 import { OrderedByNumber } from '../common/ordered-by-number.js';
 import { ownerOf, Shares } from '../common/shares.js';
 
@@ -13,6 +13,13 @@ export const SWEEP_MS = 10_000;
  * retry while there is no primary.
  */
 const PAUSE_MS = 60_000;
+
+/** A result counts once more for each such number of sums, so that the bounds hold in bytes. */
+const SUMS_IN_RESULT = 4;
+
+export function weightOf({ sums }: DedupResult): number {
+  return sums === undefined ? 1 : 1 + Math.floor(sums.length / SUMS_IN_RESULT);
+}
 
 /** Bounds of the tables (U3). Those of one table are applied with each entry. */
 export const DEDUP_LIMITS = {
@@ -62,10 +69,12 @@ export function withOptional(
   fingerprint: number,
   deleted: number,
   sum: number,
+  sums = NO_SUMS,
 ): DedupResult {
   if (fingerprint !== 0) result.fingerprint = fingerprint;
   if (deleted !== 0) result.deleted = deleted;
   if (sum !== 0) result.sum = sum;
+  if (sums.length > 0) result.sums = sums;
   return result;
 }
 
@@ -127,12 +136,12 @@ export class RequestResults {
     if (client === '') return;
     let row = this.rowOf(client);
     if (row === undefined) {
-      row = { floor: 0, atMs, results: new OrderedByNumber() };
+      row = { floor: 0, atMs, results: new OrderedByNumber(weightOf) };
       this.clients.set(client, row);
       this.owners.add(ownerOf(client), 1);
     }
     const { results } = row;
-    const before = results.size;
+    const before = results.weight;
     if (atMs > row.atMs) row.atMs = atMs;
     if (resolvedBelow > row.floor) {
       row.floor = resolvedBelow;
@@ -140,9 +149,9 @@ export class RequestResults {
     }
     // Below the floor, the abort of a leftover intent could replace a commit that was dropped.
     if (result.committed || clientSequence >= row.floor) results.add(clientSequence, result);
-    this.kept += results.size - before;
+    this.kept += results.weight - before;
     const { unresolved, perClient } = DEDUP_LIMITS;
-    if (results.size > unresolved) this.trim(row, resolvedBelow === 0 ? unresolved : perClient);
+    if (results.weight > unresolved) this.trim(row, resolvedBelow === 0 ? unresolved : perClient);
     if (this.kept > DEDUP_LIMITS.results) RequestResults.limit([this], DEDUP_LIMITS.results);
     if (atMs > this.latestMs) this.advance(atMs);
   }
@@ -192,11 +201,11 @@ export class RequestResults {
     this.kept = 0;
     this.latestMs = 0;
     for (const { client, floor, atMs, results } of rows) {
-      const row: ClientRow = { floor, atMs, results: new OrderedByNumber() };
+      const row: ClientRow = { floor, atMs, results: new OrderedByNumber(weightOf) };
       for (const [number, result] of results) row.results.add(number, result);
       this.clients.set(client, row);
       this.owners.add(ownerOf(client), 1);
-      this.kept += row.results.size;
+      this.kept += row.results.weight;
       if (atMs > this.latestMs) this.latestMs = atMs;
     }
   }
@@ -204,10 +213,10 @@ export class RequestResults {
   /** Drops all but the newest results of a client, which are the ones with the highest numbers. */
   private trim(row: ClientRow, most: number): void {
     const { results } = row;
-    const before = results.size;
+    const before = results.weight;
     if (before <= most) return;
     row.floor = Math.max(row.floor, results.keepLast(most));
-    this.kept += results.size - before;
+    this.kept += results.weight - before;
   }
 
   /**
@@ -222,9 +231,9 @@ export class RequestResults {
       for (const [client, row] of table.clients) {
         const owner = ownerOf(client);
         const user = users.getOrInsertComputed(owner, () => ({ rows: [], kept: 0, most: 0 }));
-        if (row.results.size > 1) user.rows.push([table, row]);
-        user.kept += row.results.size;
-        user.most = Math.max(user.most, row.results.size);
+        if (row.results.weight > 1) user.rows.push([table, row]);
+        user.kept += row.results.weight;
+        user.most = Math.max(user.most, row.results.weight);
       }
     }
     for (let kept = total(); kept > bound / 2; kept = total()) {
@@ -253,7 +262,7 @@ export class RequestResults {
       if (row.atMs >= nowMs - DEDUP_AGE_MS) continue;
       this.clients.delete(client);
       this.owners.add(ownerOf(client), -1);
-      this.kept -= row.results.size;
+      this.kept -= row.results.weight;
     }
   }
 }
@@ -289,10 +298,10 @@ export function inheritedRows(
   }
   return Array.from(clients.values(), (row) => {
     const results = row.results.filter(([number]) => number >= row.floor);
-    // Of the results of one transaction, the first stays. Only the coordinator's has the count.
-    results.sort(
-      ([one, own], [other, its]) => one - other || (its.deleted ?? 0) - (own.deleted ?? 0),
-    );
+    // Of the results of one transaction, the first stays. Only the coordinator's has the count and
+    // the sums.
+    const detailsOf = ({ deleted = 0, sums = NO_SUMS }: DedupResult) => deleted + sums.length;
+    results.sort(([one, own], [other, its]) => one - other || detailsOf(its) - detailsOf(own));
     return { ...row, results };
   });
 }

@@ -513,7 +513,7 @@ export class ReplicaState {
     const fingerprint = fingerprintOf(nameIn(outcome));
     const isCoordinator = outcome === source;
     for (const [at, own] of byMember(members, writes).entries()) {
-      const { client, clientSequence, resolvedBelow, home, deleted } = members[at]!;
+      const { client, clientSequence, resolvedBelow, home, deleted, sums } = members[at]!;
       const version = outcome.transaction?.group?.versions[at] ?? 0;
       if (version > 0) this.applyWrites(own, version, store);
       else if (!isCoordinator) continue;
@@ -527,7 +527,7 @@ export class ReplicaState {
         bucket: home,
         fingerprint,
       };
-      const result = withOptional(plain, 0, isCoordinator ? deleted : 0, 0);
+      const result = isCoordinator ? withOptional(plain, 0, deleted, 0, sums) : plain;
       this.dedup.record(client, clientSequence, resolvedBelow, outcome.atMs, result);
     }
   }
@@ -586,7 +586,7 @@ export class ReplicaState {
     const previous = this.previousOf(entry);
     const found = hasFound(entry);
     const plain = { version, previous, revision, found, committed, participants, bucket };
-    const result = withOptional(plain, 0, entry.deleted, 0);
+    const result = withOptional(plain, 0, entry.deleted, 0, entry.transaction?.sums);
     this.dedup.record(client, clientSequence, resolvedBelow, atMs, result);
   }
 

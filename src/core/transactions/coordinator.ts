@@ -7,21 +7,26 @@ import {
 } from '../protocol/transaction-identity.js';
 import { type Entry, EntryKind, type EntryWrite, NO_REQUEST } from '../protocol/entry.js';
 import type { HostWith } from '../protocol/server-context.js';
-import type { BucketId, Version } from '../common/ids.js';
+import type { BucketId, Key, Version } from '../common/ids.js';
 import type { DecideAck, DecisionQuery, Vote, VoteProgress } from '../protocol/messages.js';
 import {
   changesOf,
   type ConditionalWrite,
+  isAdd,
   LOCK_LOST,
+  namingKey,
+  NO_SUMS,
   type Operation,
+  type Refusal,
   Result,
 } from '../common/operation.js';
 import { logOf } from '../view/log-layout.js';
+import { plainKey } from '../view/namespace.js';
 import { isUp } from '../view/view.js';
 import { bucketOf } from '../view/key-location.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
-import { Group, isBlind, type Part, type Refusal, Transaction } from './group.js';
+import { Group, type Part, Transaction, usesOf } from './group.js';
 import { GroupQueues } from './group-queues.js';
 import { LIMITS } from '../common/limits.js';
 import { MOST_RESENDS, resendPauseMs } from './resend-pause.js';
@@ -121,7 +126,7 @@ export class Coordinator {
     const writes = changesOf(operation);
     const transaction = new Transaction(name, operation, home, this.partsOf(writes));
     transaction.keys = writes.map(({ key }) => key);
-    transaction.isBlind = writes.every((write) => isBlind(write) && !replaced.logs(write.key));
+    transaction.uses = usesOf(writes, (key) => replaced.logs(key));
     transaction.number = ++this.arrivals;
     transaction.beganMs = this.host.now;
     this.transactions.set(name, transaction);
@@ -204,6 +209,7 @@ export class Coordinator {
     const at = participants.indexOf(vote.bucket);
     if (at < 0 || at >= group.asked) return;
     this.count(vote, group);
+    if (vote.sums !== undefined) noteSums(vote, group, at);
     answered.add(vote.bucket);
     group.version = Math.max(group.version, vote.version);
     group.heardMs = this.host.now;
@@ -329,6 +335,8 @@ export class Coordinator {
         const result = Result.from(host, home, code);
         result.version = group.versions[at] || group.version;
         result.count = refusal === null ? deleted : 0;
+        if (refusal === null) result.sums = group.sumsOf(at) ?? NO_SUMS;
+        else if (refusal.key !== undefined) result.records = namingKey(plainKey(refusal.key));
         result.detail = refusal?.detail ?? '';
         result.participants = parts.length;
         // If the log has too few in-sync replicas, a success is not reported yet. The request is
@@ -491,20 +499,26 @@ export class Coordinator {
   /** Logs the outcome of each transaction. Those that commit get consecutive versions. */
   private decide(group: Group): void {
     const { state } = this.primary;
+    const { participant, records } = this.serving;
     assert(group.phase === 'voting', 'a group is decided once');
     const first = Math.max(group.version, state.version + 1);
     let next = first;
     const writes: EntryWrite[] = [];
     const versions: Version[] = [];
-    const members = group.members.map((member) => {
+    for (const member of group.members) {
       if (group.mayCommit(member)) member.refusal = this.objection(member);
+    }
+    if (group.sums.size > 0) this.regroupMiscounted(group);
+    const members = group.members.map((member, at) => {
       versions.push(group.mayCommit(member) ? next++ : 0);
       if (!group.mayCommit(member)) return member.group === group ? member.asMember(0) : DEPARTED;
       const own = member.parts.find(({ log }) => log === state.id)?.writes ?? [];
       // `stored` throws if it reads a damaged record. The group then stays undecided, and its
       // transactions abort at their deadline.
-      for (const write of this.serving.records.stored(own)) writes.push(write);
-      return member.asMember(own.length, member.deleted);
+      const stored = participant.claimedBy(group.name, at) ?? records.stored(own);
+      for (const write of stored) writes.push(write);
+      const [plain, sums] = [member.asMember(stored.length, member.deleted), group.sumsOf(at)];
+      return sums === undefined ? plain : { ...plain, sums };
     });
     const commit = next > first;
     const isUnanimous = group.answered.size === group.participants.length;
@@ -533,6 +547,19 @@ export class Coordinator {
     group.versions = versions;
   }
 
+  /**
+   * A participant adds to the sum of the earlier members of the group. So if one of those does not
+   * commit, the later adds to its keys start again.
+   */
+  private regroupMiscounted({ members, sums, mayCommit }: Group): void {
+    const miscounted = new Set<Key>();
+    for (const [at, member] of members.entries()) {
+      const keys = Array.from(sums.get(at)?.keys() ?? []);
+      if (mayCommit(member) && keys.some((key) => miscounted.has(key))) this.regroup(member);
+      if (!mayCommit(member)) for (const key of keys) miscounted.add(key);
+    }
+  }
+
   /** Sends the decision to the participants. Call when it is committed. */
   private announce(group: Group): void {
     group.phase = 'decided';
@@ -553,6 +580,16 @@ export class Coordinator {
       bucket,
       versions,
     });
+  }
+}
+
+/** `part`: the index of the participant that has voted. */
+function noteSums({ prepared, sums = NO_SUMS }: Vote, group: Group, part: number): void {
+  let next = 0;
+  for (const at of prepared) {
+    for (const { key } of group.members[at]?.parts[part]!.writes.filter(isAdd) ?? []) {
+      group.sums.getOrInsertComputed(at, () => new Map()).set(key, sums[next++] ?? 0);
+    }
   }
 }
 

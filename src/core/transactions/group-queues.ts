@@ -3,7 +3,7 @@ import { LIMITS } from '../common/limits.js';
 import { keepsValue, sizeOf } from '../common/operation.js';
 import { ownerOf } from '../common/shares.js';
 import type { Environment } from '../protocol/server-context.js';
-import type { Group, Transaction } from './group.js';
+import type { Group, Transaction, Use } from './group.js';
 import { MOST_RESENDS } from './resend-pause.js';
 
 /** Most bytes of a group of several members. */
@@ -22,7 +22,7 @@ class GroupQueue {
   readonly underWay = new Map<Group, number>();
   /** The last undecided group that has asked for each key. */
   readonly askers = new Map<Key, Group>();
-  /** Blind transactions that would have to wait for one of `awaited` anyway. */
+  /** Transactions that may share keys, and would have to wait for one of `awaited` anyway. */
   followers: Transaction[] = [];
   readonly awaited = new Set<Group>();
   followedMs = 0;
@@ -63,7 +63,7 @@ class GroupQueue {
   }
 
   private follows(transaction: Transaction, now: number): boolean {
-    if (!transaction.isBlind || transaction.hasFollowed || this.askers.size === 0) return false;
+    if (this.askers.size === 0 || transaction.hasFollowed || !transaction.mayShare) return false;
     const key = transaction.keys.find((one) => this.askers.has(one));
     if (key === undefined) return false;
     transaction.hasFollowed = true;
@@ -78,8 +78,8 @@ class GroupQueue {
  * so a single caller waits for no timer (compare COCO: Lu et al., VLDB 2021). Each transaction here
  * is an open operation of the server, which bounds them.
  *
- * Members share a key only if all their writes are blind. A group waits for keys only if shared
- * keys connect all its members, so that it holds up no unrelated transaction.
+ * Members share a key only in the same `Use`. A group waits for keys only if shared keys connect
+ * all its members, so that it holds up no unrelated transaction.
  */
 export class GroupQueues {
   private readonly queues = new Map<string, GroupQueue>();
@@ -178,8 +178,8 @@ function weightOf({ operation, keys }: Transaction): number {
 }
 
 /**
- * Gives blind transactions that shared keys connect the same root, which is the index of one of
- * them (union-find). `alone`: the other transactions that share a key. Each is its own root.
+ * Gives transactions that shared keys connect the same root, which is the index of one of them
+ * (union-find). `alone`: those that cannot share a key that another one has. Each is its own root.
  */
 function connect(all: readonly Transaction[]): { roots: number[]; alone: Set<number> } {
   const parents = all.map((_, at) => at);
@@ -189,16 +189,21 @@ function connect(all: readonly Transaction[]): { roots: number[]; alone: Set<num
     return at;
   };
   const alone = new Set<number>();
-  const writers = new Map<Key, number>();
-  for (const [at, { keys, isBlind }] of all.entries()) {
-    for (const key of keys) {
-      const other = writers.get(key);
-      if (other === undefined) writers.set(key, at);
-      else if (!isBlind) alone.add(at);
-      else if (all[other]!.isBlind) parents[rootOf(at)] = rootOf(other);
-      else {
-        alone.add(other);
-        writers.set(key, at);
+  const users = new Map<Key, { readonly at: number; readonly use: Use }>();
+  // Those that may share keys get them first, so that one other writer does not separate them all.
+  for (const isSharing of [true, false]) {
+    for (const [at, { keys, uses, mayShare }] of all.entries()) {
+      if (mayShare !== isSharing) continue;
+      const fits = (key: Key, place: number): boolean => {
+        const other = users.get(key);
+        return other === undefined || (other.use !== 'own' && other.use === uses[place]);
+      };
+      if (!keys.every(fits)) alone.add(at);
+      if (isSharing && alone.has(at)) continue;
+      for (const [place, key] of keys.entries()) {
+        const other = users.get(key);
+        if (other === undefined) users.set(key, { at, use: uses[place]! });
+        else if (isSharing) parents[rootOf(at)] = rootOf(other.at);
       }
     }
   }

@@ -3,13 +3,35 @@ import type { BucketId, Epoch, Key, LogId, Version } from '../common/ids.js';
 import {
   type ConditionalWrite,
   ConditionKind,
+  isAdd,
+  isCheck,
   KEPT_TTL,
   type Operation,
+  type Refusal,
 } from '../common/operation.js';
 import type { GroupMember } from '../protocol/entry.js';
 
+/** How a transaction uses a key. Members of a group share a key in the same use, except `own`. */
+export type Use = 'put' | 'add' | 'check' | 'own';
+
+/**
+ * Returns the use of each key of a transaction. Its puts may share keys only if it has no other
+ * steps. `logsReplaced`: true if writes of the key log the value that they replace.
+ */
+export function usesOf(
+  steps: readonly ConditionalWrite[],
+  logsReplaced: (key: Key) => boolean,
+): Use[] {
+  const areBlind = steps.every((step) => isBlind(step) && !logsReplaced(step.key));
+  return steps.map((step) => {
+    if (areBlind) return 'put';
+    if (isCheck(step)) return 'check';
+    return isAdd(step) && !logsReplaced(step.key) ? 'add' : 'own';
+  });
+}
+
 /** True if neither the stored value nor the result of the write depends on the former record. */
-export function isBlind({ value, condition, ttlMs }: ConditionalWrite): boolean {
+function isBlind({ value, condition, ttlMs }: ConditionalWrite): boolean {
   return value !== null && condition === ConditionKind.None && ttlMs !== KEPT_TTL;
 }
 
@@ -19,11 +41,6 @@ export interface Part {
   /** Bucket of the first key. Messages go to its primary. */
   readonly bucket: BucketId;
   readonly writes: ConditionalWrite[];
-}
-
-export interface Refusal {
-  readonly code: Code;
-  readonly detail: string;
 }
 
 /** A `setr` at its coordinator, until its outcome is committed. */
@@ -40,9 +57,9 @@ export class Transaction {
   hasFollowed = false;
   /** True if it has got locks or waited for others since the client last learned that. */
   isAlive = false;
-  /** True if it may share keys with other members: see `isBlind`. */
-  isBlind = false;
   keys: readonly Key[] = [];
+  /** One for each key. */
+  uses: readonly Use[] = [];
   /** Position in the order of arrival. */
   number = 0;
   beganMs = 0;
@@ -60,6 +77,11 @@ export class Transaction {
 
   get code(): Code {
     return this.refusal?.code ?? Code.Ok;
+  }
+
+  /** True if it may share a key with other members. */
+  get mayShare(): boolean {
+    return this.uses.some((use) => use !== 'own');
   }
 
   asMember(writes: number, deleted = 0): GroupMember {
@@ -86,6 +108,8 @@ export class Group {
   readonly probed = new Set<BucketId>();
   /** Messages that participants have lacked in this epoch. Each makes probes less frequent. */
   misses = 0;
+  /** By the index of a member: the sums of its adds that participants have prepared. */
+  readonly sums = new Map<number, Map<Key, number>>();
   /** Least version that the votes allow. */
   version: Version = 0;
   /** See `GroupBody.versions`. */
@@ -109,6 +133,12 @@ export class Group {
      */
     public members: readonly Transaction[],
   ) {}
+
+  /** Returns the sums of all adds of a member that commits, in the order of its steps. */
+  sumsOf(at: number): number[] | undefined {
+    const sums = this.sums.get(at);
+    return sums && this.members[at]!.keys.flatMap((key) => sums.get(key) ?? []);
+  }
 
   /** True if the member has neither left nor been refused. */
   readonly mayCommit = (member: Transaction): boolean =>

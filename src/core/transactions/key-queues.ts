@@ -39,6 +39,15 @@ export class KeyQueues<T extends Waiter> {
     });
   }
 
+  /** Returns a waiter that directly precedes the given time in the queue of one of the keys. */
+  lastBefore(keys: readonly Key[], sinceMs: number): T | undefined {
+    for (const key of keys) {
+      const ahead = this.queues.get(key)?.findLast((one) => one.sinceMs < sinceMs);
+      if (ahead !== undefined) return ahead;
+    }
+    return undefined;
+  }
+
   /** Returns the first waiter of each key. */
   firstOf(keys: readonly Key[]): Set<T> {
     return new Set(keys.flatMap((key) => this.queues.get(key)?.[0] ?? []));

@@ -1,12 +1,11 @@
 import { assert } from '../common/assert.js';
 import { REUSED } from '../protocol/request-results.js';
 import { isDecision, nameIn } from '../protocol/transaction-identity.js';
-import { met } from '../common/condition.js';
-import { unmetVersion } from '../view/unmet-condition.js';
 import {
   byMember,
   committedWrites,
   type GroupMember,
+  hasAddsOrChecks,
   membersOf,
   NO_REQUEST,
   type Entry,
@@ -26,13 +25,23 @@ import type {
 } from '../protocol/messages.js';
 import { logOf } from '../view/log-layout.js';
 import { isNamed, namespaceNumbered, namespaceOf } from '../view/namespace.js';
-import { type ConditionalWrite, ConditionKind } from '../common/operation.js';
+import {
+  type ConditionalWrite,
+  isAdd,
+  isAddOrCheck,
+  isCheck,
+  NO_SUMS,
+  type Refusal,
+  STEPS_PROTOCOL,
+  type StoredRecord,
+  withoutChecks,
+} from '../common/operation.js';
+import { protocolOf } from '../view/view.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { Shares } from '../common/shares.js';
 import { resendPauseMs } from './resend-pause.js';
-import { REGROUPED, type ServedLog, TOO_FEW } from './served-log.js';
-import type { Refusal } from './group.js';
+import { type Counters, REGROUPED, type ServedLog, TOO_FEW } from './served-log.js';
 import type { Waiter } from './key-queues.js';
 import { userOf, type WaitingVote, WaitingVotes } from './waiting-votes.js';
 import { MANY_ROWS } from '../protocol/fetches.js';
@@ -42,13 +51,20 @@ import { MANY_ROWS } from '../protocol/fetches.js';
  * but no Intent entry is logged for them, because the decision entry will contain them.
  */
 interface Claim {
-  readonly writes: readonly EntryWrite[];
+  readonly locked: readonly Locked[];
+  /** By the index of a member with adds or checks: what the log stores for it. */
+  readonly stored: ReadonlyMap<number, readonly EntryWrite[]> | undefined;
   /** Lower bound of the version that these writes get if they commit. */
   readonly version: Version;
 }
 
-/** Why a transaction cannot commit; null if it can; 'wait' if this is not known yet. */
-type Objection = Refusal | null | 'wait';
+type Locked = Pick<EntryWrite, 'key'>;
+
+/**
+ * Why a transaction cannot commit; null if it can; 'wait' if this is not known yet; 'leave' if it
+ * depends on the outcome of an earlier member of its group.
+ */
+type Objection = Refusal | null | 'wait' | 'leave';
 
 /**
  * This log's verdict on each transaction of a vote request. `writes` holds the writes of the
@@ -58,6 +74,10 @@ interface Judgement {
   readonly members: GroupMember[];
   readonly writes: EntryWrite[];
   readonly refusals: MemberRefusal[];
+  /** See `Claim`. */
+  stored?: Map<number, readonly EntryWrite[]>;
+  /** See `Counters`. */
+  counters?: Map<Key, StoredRecord>;
 }
 
 /**
@@ -143,7 +163,7 @@ export class Participant {
         continue;
       }
       this.hold(key, intent, [], true);
-      this.locks.lock(writesOf(intent), key);
+      this.locks.lock(lockedBy(intent), key);
       this.hasten(key);
     }
   }
@@ -204,16 +224,17 @@ export class Participant {
     if (isOurs && (this.claims.has(name) || !this.serving.coordinator.isVoting(name))) return true;
     const judgement = this.judgeMembers(place, isOurs);
     if (judgement === null) return false;
-    const { members, writes, refusals } = judgement;
+    const { members, writes, refusals, stored } = judgement;
     const version = this.primary.state.version + 1;
-    if (writes.length > 0 && !isOurs) {
+    const locked = withChecked(writes, members);
+    if (locked.length > 0 && !isOurs) {
       this.hold(name, this.logIntent(request, judgement), refusals, false);
       if (request.hasNext) this.report(request, 'locked');
     } else {
-      if (isOurs) this.claims.set(name, { writes, version });
+      if (isOurs) this.claims.set(name, { locked, stored, version });
       this.vote(request, version, members, refusals);
     }
-    const wereFree = this.locks.lock(writes, name);
+    const wereFree = this.locks.lock(locked, name);
     assert(wereFree, 'a key is locked by at most one group');
     return true;
   }
@@ -222,7 +243,6 @@ export class Participant {
   private judgeMembers(place: WaitingVote, isOurs: boolean): Judgement | null {
     const { request } = place;
     const { mayWait } = request;
-    const { records, replaced } = this.serving;
     const parts = byMember(request.members, request.writes);
     const early = parts.map((own, at) =>
       this.earlyObjection(request, request.members[at]!, own, isOurs),
@@ -232,21 +252,16 @@ export class Participant {
     if (isOpen && this.mustWait(place)) return null;
     const found: Judgement = { members: [], writes: [], refusals: [] };
     for (const [at, own] of parts.entries()) {
-      const { client, clientSequence, resolvedBelow, home } = request.members[at]!;
-      const member = { client, clientSequence, resolvedBelow, home, writes: 0, deleted: 0 };
-      found.members.push(member);
+      found.members.push(named(request.members[at]!));
       if (own.length === 0) continue;
       try {
-        const no = early[at] ?? this.objection(own, place);
+        const no = early[at] ?? this.objection(own, place, at, found.counters);
         if (no === 'wait' && mayWait) return null;
-        if (no !== 'wait' && no !== null) found.refusals.push({ member: at, ...no });
-        if (no !== null) continue;
-        member.deleted = records.deletedBy(own);
-        // `stored` reads the old records. In the coordinator's own log that normally happens only
-        // at the decision. But if the group holds unrelated transactions (`mayWait` is false), it
-        // happens now, so that a damaged record delays only its own transaction.
-        for (const write of isOurs && mayWait ? own : records.stored(own)) found.writes.push(write);
-        member.writes = own.length;
+        // In the coordinator's own log, the old records are normally read only at the decision.
+        // But if the group holds unrelated transactions (`mayWait` is false), that happens now, so
+        // that a damaged record delays only its own transaction.
+        if (no === null) this.accept(own, found, isOurs && mayWait);
+        else if (typeof no !== 'string') found.refusals.push({ member: at, ...no });
       } catch (error) {
         if (mayWait) {
           // A record is damaged. Reports this group as waiting, so that the coordinator starts
@@ -259,8 +274,41 @@ export class Participant {
     }
     // If the old values that the entry must carry for watchers are too large together, no
     // transaction is prepared. The coordinator then retries them in new groups.
-    const fits = parts.length === 1 || replaced.excessOf(found.writes) === '';
-    return fits ? found : { ...found, members: [], writes: [] };
+    const fits = parts.length === 1 || this.serving.replaced.excessOf(found.writes) === '';
+    return fits ? found : { members: [], writes: [], refusals: found.refusals };
+  }
+
+  /**
+   * Adds the steps of the last member to the judgement. `defers`: plain writes get their stored
+   * form at the decision. If this throws DamagedBucket, nothing is added.
+   */
+  private accept(steps: readonly ConditionalWrite[], found: Judgement, defers: boolean): void {
+    const { records } = this.serving;
+    const isPlain = !steps.some(isAddOrCheck);
+    const changes = withoutChecks(steps);
+    const deleted = records.deletedBy(changes);
+    const stored = defers && isPlain ? changes : records.stored(changes, found.counters);
+    for (const write of stored) found.writes.push(write);
+    const at = found.members.length - 1;
+    const member = named(found.members[at]!, stored.length, deleted);
+    found.members[at] = member;
+    if (isPlain) return;
+    const sums = records.sumsIn(changes, stored);
+    const checked = steps.filter(isCheck).map(({ key }) => key);
+    found.members[at] = {
+      ...member,
+      ...(sums && { sums }),
+      ...(checked.length > 0 && { checked }),
+    };
+    (found.stored ??= new Map()).set(at, stored);
+    for (const [place, { key, value }] of stored.entries()) {
+      if (!isAdd(changes[place]!)) continue;
+      (found.counters ??= new Map()).set(key, { key, value: value!, version: 0 });
+    }
+  }
+
+  claimedBy(group: string, member: number): readonly EntryWrite[] | undefined {
+    return this.claims.get(group)?.stored?.get(member);
   }
 
   private report(
@@ -312,7 +360,7 @@ export class Participant {
     // commit. Otherwise a retry in another group would wait for its own old locks.
     const changed = new Set(committedWrites(intent, versions).map(({ key }) => key));
     this.release(
-      writesOf(intent).filter(({ key }) => !changed.has(key)),
+      lockedBy(intent).filter(({ key }) => !changed.has(key)),
       name,
     );
   }
@@ -356,25 +404,24 @@ export class Participant {
     }
     this.held.delete(key);
     this.prepared.add(userOf(membersOf(held.intent)), -entryBytes(held.intent));
-    const writes = writesOf(held.intent);
-    for (const write of writes) this.host.quotas.onWritten(write.key);
+    for (const write of writesOf(held.intent)) this.host.quotas.onWritten(write.key);
     this.confirm(this.partOf(held.intent));
-    this.release(writes, key);
+    this.release(lockedBy(held.intent), key);
   }
 
   private endClaim(key: string): void {
     const claim = this.claims.get(key);
     if (claim === undefined) return;
     this.claims.delete(key);
-    this.release(claim.writes, key);
+    this.release(claim.locked, key);
   }
 
   /**
    * Unlocks the keys, and retries what waits for them. Plain operations come before transactions,
    * which would otherwise starve them.
    */
-  private release(writes: readonly EntryWrite[], group: string): void {
-    const keys = this.locks.release(writes, group);
+  private release(locked: readonly Locked[], group: string): void {
+    const keys = this.locks.release(locked, group);
     if (keys.length === 0) return;
     this.host.parking.retry(this.primary.state.id, keys);
     this.waiting.wake(keys);
@@ -395,7 +442,7 @@ export class Participant {
       type: 'decisionQuery',
       ...part,
       participants: held.intent.transaction?.participants ?? [],
-      members: membersOf(held.intent),
+      members: membersOf(held.intent).map((one) => named(one, one.writes, one.deleted)),
     });
   }
 
@@ -461,6 +508,7 @@ export class Participant {
     // needed for the namespace's default TTL.
     const isAhead = (key: Key): boolean => !namespaceNumbered(host.view, namespaceOf(key));
     if (writes.some(({ key }) => isNamed(key) && isAhead(key))) return 'wait';
+    if (protocolOf(host.view) < STEPS_PROTOCOL && writes.some(isAddOrCheck)) return 'wait';
     const crowded = serving.newClients.objection(client, host.now);
     // The table of results for retries has no room for this client. The code is CONFLICT, because
     // the abort is recorded under this request number, so a retry needs a new one.
@@ -481,18 +529,25 @@ export class Participant {
     return false;
   }
 
-  /** Checks the writes of one transaction against their records. Throws DamagedBucket. */
-  private objection(writes: readonly ConditionalWrite[], place: WaitingVote): Objection {
+  /** Checks the steps of one transaction against their records. Throws DamagedBucket. */
+  private objection(
+    writes: readonly ConditionalWrite[],
+    place: WaitingVote,
+    member: number,
+    counters: Counters | undefined,
+  ): Objection {
     const keys = writes.map(({ key }) => key);
     // Checks that the keys are unlocked before their records are read. Reading deletes expired
     // values, which would be wrong if the transaction that holds the lock is extending their TTL.
     if (!place.request.mayWait && !this.hasTurn({ keys, sinceMs: place.sinceMs })) return 'wait';
-    const excess = this.serving.replaced.excessOf(writes);
+    const excess = this.serving.replaced.excessOf(withoutChecks(writes));
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
     this.serving.records.endWhatIsDue(keys);
     for (const write of writes) {
-      const objection = this.objectionTo(write, place);
-      if (objection !== null) return objection;
+      const refusal = this.serving.records.unmet(write, counters);
+      if (refusal === null) continue;
+      if (counters?.has(write.key) === true) return 'leave';
+      return this.isCertain(write.key, place, member) ? refusal : 'wait';
     }
     return null;
   }
@@ -519,33 +574,27 @@ export class Participant {
     return true;
   }
 
-  private objectionTo(write: ConditionalWrite, place: WaitingVote): Objection {
-    // A write without a condition reads nothing, so it can also replace a record that is damaged
-    // beyond repair (D7).
-    if (write.condition === ConditionKind.None) return null;
-    const current = this.serving.records.current(write.key);
-    if (met(write.condition, write.ifVersion, current)) return null;
-    const isCertain = current.sequence === 0 && this.primary.holdsLease;
-    if (!isCertain && !place.request.mayWait) return 'wait';
+  /** True if a member may get a no, because its step on the key cannot be done. */
+  private isCertain(key: Key, place: WaitingVote, member: number): boolean {
+    const current = this.serving.records.current(key);
+    if (current.sequence === 0 && this.primary.holdsLease) return true;
+    if (!place.request.mayWait) return false;
     if (current.sequence > 0) {
       // The condition fails because of an uncommitted write, so the no vote waits until that write
       // commits. Later writes need not be awaited, because the condition was then false at a
       // committed point of the log.
-      place.unmetAt ??= current.sequence;
-      if (place.unmetAt > this.primary.state.commitPoint) {
-        this.unsettled.add(write.key);
-        return 'wait';
+      const unmetAt = (place.unmetAt ??= new Map()).getOrInsert(member, current.sequence);
+      if (unmetAt > this.primary.state.commitPoint) {
+        this.unsettled.add(key);
+        return false;
       }
     }
     const { name: transaction } = place;
     const sinceMs = this.confirming.get(transaction) ?? this.host.now;
-    if (this.primary.holdsLease || this.primary.confirmedMs > sinceMs) {
-      const detail = unmetVersion(write.key, current, write.ifVersion);
-      return { code: Code.ConditionNotMet, detail };
-    }
+    if (this.primary.holdsLease || this.primary.confirmedMs > sinceMs) return true;
     this.confirming.set(transaction, sinceMs);
     this.host.peers.hastenBeacons();
-    return 'wait';
+    return false;
   }
 
   private logIntent(request: VoteRequest, { members, writes }: Judgement): Entry {
@@ -570,7 +619,9 @@ export class Participant {
     members: readonly GroupMember[],
     refusals: readonly MemberRefusal[],
   ): void {
-    const prepared = members.map((_, at) => at).filter((at) => members[at]!.writes > 0);
+    const isPrepared = (one: GroupMember): boolean => one.writes > 0 || hasAddsOrChecks(one);
+    const prepared = members.map((_, at) => at).filter((at) => isPrepared(members[at]!));
+    const sums = members.some(hasAddsOrChecks) ? members.flatMap((one) => one.sums ?? []) : NO_SUMS;
     this.host.peers.sendToPrimary(coordinatorBucket, {
       type: 'vote',
       group,
@@ -580,6 +631,7 @@ export class Participant {
       prepared,
       deleted: prepared.map((at) => members[at]!.deleted),
       refusals,
+      ...(sums.length > 0 && { sums }),
     });
   }
 
@@ -607,6 +659,24 @@ export class Participant {
 
 function writesOf(intent: Entry): readonly EntryWrite[] {
   return intent.transaction?.writes ?? [];
+}
+
+function lockedBy(intent: Entry): readonly Locked[] {
+  return withChecked(writesOf(intent), membersOf(intent));
+}
+
+function withChecked(
+  writes: readonly EntryWrite[],
+  members: readonly GroupMember[],
+): readonly Locked[] {
+  if (!members.some(hasAddsOrChecks)) return writes;
+  return [...writes, ...members.flatMap(({ checked = [] }) => checked.map((key) => ({ key })))];
+}
+
+/** Returns a member without its sums and its checked keys. */
+function named(member: GroupMember, writes = 0, deleted = 0): GroupMember {
+  const { client, clientSequence, resolvedBelow, home } = member;
+  return { client, clientSequence, resolvedBelow, home, writes, deleted };
 }
 
 function conflict(detail: string): Refusal {

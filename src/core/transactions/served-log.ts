@@ -1,7 +1,7 @@
 import { Code } from '../common/codes.js';
 import type { Current } from '../common/condition.js';
 import type { ClientId, Key, Version } from '../common/ids.js';
-import type { ConditionalWrite, Operation } from '../common/operation.js';
+import type { ConditionalWrite, Operation, Refusal, StoredRecord } from '../common/operation.js';
 import type {
   Entry,
   EntryDetails,
@@ -17,9 +17,19 @@ interface OwnVotes {
   isVoting(group: string): boolean;
 }
 
+/** The participant of a log, as its coordinator uses it. */
+interface OwnClaims {
+  /** Returns what the log stores for a member that has adds or checks here; else undefined. */
+  claimedBy(group: string, member: number): readonly EntryWrite[] | undefined;
+}
+
+/** The records that the adds of earlier members of a group leave, by key. */
+export type Counters = ReadonlyMap<Key, StoredRecord>;
+
 /** The operations on a log, as its transactions use them. */
 export interface ServedLog extends LogOperations {
   readonly coordinator: OwnVotes;
+  readonly participant: OwnClaims;
   readonly replaced: {
     /** True if writes of the key log the value that they replace. */
     logs(key: Key): boolean;
@@ -45,8 +55,15 @@ export interface ServedLog extends LogOperations {
   readonly records: {
     /** State of the key once all logged entries are committed. */
     current(key: Key): Current;
+    /** Returns why a step cannot be done, or null. */
+    unmet(step: ConditionalWrite, counters?: Counters): Refusal | null;
     /** Returns what the log stores for the writes. */
-    stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
+    stored(writes: readonly ConditionalWrite[], counters?: Counters): readonly EntryWrite[];
+    /** Returns the sums of the adds among the writes; undefined if there are none. */
+    sumsIn(
+      writes: readonly ConditionalWrite[],
+      stored: readonly EntryWrite[],
+    ): number[] | undefined;
     /** Returns the number of existing keys that the writes delete. */
     deletedBy(writes: readonly ConditionalWrite[]): number;
     coldForWrites(writes: readonly ConditionalWrite[]): NeededRow[];

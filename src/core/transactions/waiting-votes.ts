@@ -22,8 +22,8 @@ export interface WaitingVote extends Waiter {
   readonly request: VoteRequest;
   /** When the request or its last probe arrived, monotonic ms. */
   heardMs: number;
-  /** The first uncommitted entry because of which one of its conditions was not met. */
-  unmetAt?: Sequence;
+  /** By the index of a member: the first uncommitted entry because of which it was not met. */
+  unmetAt?: Map<number, Sequence>;
   /** Absent until its rows are looked for. A request gets one fetch. */
   rows?: 'fetching' | 'fetched';
 }

@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import type { Operation } from '../common/operation.js';
+import { isAddOrCheck, isCheck, type Operation } from '../common/operation.js';
 import { isRead, isOfBucket, OperationKind, type KeyRead } from '../common/operation-kinds.js';
 import {
   conditionsIn,
@@ -156,7 +156,8 @@ export function accessObjection(
   if (operation.ordered?.type === 'restore') {
     return `only an administrator may restore a history, and ${identity} is not one`;
   }
-  const writes = !isRead(kind);
+  const isChecked = operation.writes?.some((one) => one.key === forbidden && isCheck(one)) ?? false;
+  const writes = !isRead(kind) && !isChecked;
   // A write may depend on what it reads.
   const { grants = NO_GRANTS } = users.get(identity) ?? {};
   const isWriter = isGranted(grants, Right.Write, forbidden);
@@ -188,7 +189,8 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
       return isGranted(grants, Right.Read, key) && isGranted(grants, Right.Write, key) ? null : key;
     case OperationKind.SetR:
       for (const write of operation.writes ?? []) {
-        if (!isGranted(grants, Right.Write, write.key)) return write.key;
+        if (!isCheck(write) && !isGranted(grants, Right.Write, write.key)) return write.key;
+        if (isAddOrCheck(write) && !isGranted(grants, Right.Read, write.key)) return write.key;
       }
       return null;
     case OperationKind.GetR:

@@ -1,34 +1,24 @@
-import { type Current, met } from '../common/condition.js';
+import type { Current } from '../common/condition.js';
 import type { Key, Version } from '../common/ids.js';
-import { type ConditionalWrite, ConditionKind } from '../common/operation.js';
-import { plainKey } from './namespace.js';
 
 /** Characters that a refusal repeats from each end of a long key. */
 const SHOWN = 60;
 
-/** Names the failed condition of a transaction. `key`: as it is stored. */
+/** Names the failed condition of a transaction. The keys here have no prefix of a namespace. */
 export function unmetVersion(
   key: Key,
   { exists, version }: Pick<Current, 'exists' | 'version'>,
   ifVersion: Version,
 ): string {
-  const name = `the key ${quoted(plainKey(key))}`;
+  const name = `the key ${quoted(key)}`;
   if (!exists) return `${name} does not exist`;
   if (ifVersion === 0) return `${name} exists, with version ${version}`;
   return `${name} has version ${version}, not ${ifVersion}`;
 }
 
-/** Returns why a transaction is refused; '' if all conditions hold. */
-export function unmetIn(
-  writes: readonly ConditionalWrite[],
-  currentOf: (key: Key) => Current,
-): string {
-  for (const { key, condition, ifVersion } of writes) {
-    if (condition === ConditionKind.None) continue;
-    const current = currentOf(key);
-    if (!met(condition, ifVersion, current)) return unmetVersion(key, current, ifVersion);
-  }
-  return '';
+/** Names the add of a transaction that `sumOf` has refused for the reason `why`. */
+export function failedAdd(key: Key, why: string): string {
+  return `cannot add to the key ${quoted(key)}: ${why}`;
 }
 
 /** Returns a key as text, or in hexadecimal if it is not UTF-8. */

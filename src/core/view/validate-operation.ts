@@ -2,7 +2,10 @@ import type { Version } from '../common/ids.js';
 import { DECIMAL_RANGE, fromDecimal } from '../common/decimal.js';
 import {
   changesOf,
+  type ConditionalWrite,
   ConditionKind,
+  isAdd,
+  isCheck,
   KEPT_TTL,
   keysOf,
   lockOf,
@@ -142,6 +145,7 @@ function foreignField(operation: Operation): string | null {
   if (snapshot !== null && !takes(kind, Part.Snapshot)) return 'snapshot';
   if (ordered !== null && !takes(kind, Part.Ordered)) return 'ordered';
   if (end !== '' && !takes(kind, Part.End)) return 'end';
+  if (operation.ticket > 0 && !takes(kind, Part.Ticket)) return 'ticket';
   return isQueued && !takes(kind, Part.Queued) ? 'queued' : null;
 }
 
@@ -382,9 +386,18 @@ function ttlObjection(mayExpire: boolean, ttlMs: number): { code: Code; detail: 
 }
 
 function addObjection({ value, condition }: Operation): { code: Code; detail: string } | null {
-  if (condition !== ConditionKind.None && condition !== ConditionKind.IfNotNegative) {
-    return invalid('an increment (add) cannot have a condition on the version');
+  if (condition === ConditionKind.None || condition === ConditionKind.IfNotNegative) {
+    return amountObjection(value);
   }
+  return invalid('an increment (add) cannot have a condition on the version');
+}
+
+function addOrCheckObjection(step: ConditionalWrite): { code: Code; detail: string } | null {
+  if (isAdd(step)) return amountObjection(step.value);
+  return isCheck(step) && step.value !== null ? invalid('a check cannot have a value') : null;
+}
+
+function amountObjection(value: Uint8Array | null): { code: Code; detail: string } | null {
   if (fromDecimal(value) !== null) return null;
   return invalid(`an increment (add) needs a whole number from ${DECIMAL_RANGE}`);
 }
@@ -417,7 +430,7 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
     return invalid('the multi-key write (setr) gives a value for its lock (IF_HELD); omit it');
   }
   const writes = changesOf(operation);
-  if (writes.length === 0) return invalid('a multi-key write (setr) needs at least one key');
+  if (writes.every(isCheck)) return invalid('a multi-key write (setr) needs a key to write');
   if (writes.length > LIMITS.setrWrites) {
     return tooLarge(
       `the multi-key write (setr) has ${writes.length} keys; the limit is ${LIMITS.setrWrites}`,
@@ -429,18 +442,14 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
         '`client_sequence`',
     );
   const keys = new Set<string>();
-  for (const { key, value, condition, ifVersion, ttlMs = 0 } of writes) {
+  for (const write of writes) {
+    const { key, value, condition, ifVersion, ttlMs = 0 } = write;
     if (condition === ConditionKind.IfHeld)
       return invalid('a multi-key write (setr) can depend on at most one lock');
     if (condition === ConditionKind.IfMissing)
       return invalid(
         'a multi-key write (setr) does not support the condition IF_MISSING; use IF_ABSENT, or ' +
           'write the key with `set`',
-      );
-    if (condition === ConditionKind.IfNotNegative)
-      return invalid(
-        'a multi-key write (setr) does not support the condition IF_NOT_NEGATIVE; change the ' +
-          'counter with `add` instead',
       );
     const isExpire = writes.length === 1 && value !== null && ttlMs !== KEPT_TTL;
     if (condition === ConditionKind.KeepsValue && !isExpire) {
@@ -459,7 +468,11 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
       const refusal = ttlObjection(value !== null, ttlMs);
       if (refusal !== null) return refusal;
     }
-    const problem = keyObjection(key) ?? valueObjection(value) ?? versionObjection(ifVersion);
+    const problem =
+      keyObjection(key) ??
+      valueObjection(value) ??
+      versionObjection(ifVersion) ??
+      addOrCheckObjection(write);
     if (problem !== null) return problem;
     if (keys.has(key)) return invalid('a key appears twice in the multi-key write (setr)');
     keys.add(key);

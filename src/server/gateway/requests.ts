@@ -10,7 +10,7 @@ import { refusalError } from '../../transport/grpc-errors.js';
 import { STATUS } from '../../transport/grpc/call-error.js';
 import type { ServiceError } from '../../transport/grpc/handlers.js';
 import { toBinary } from '../../wire/binary.js';
-import type { Range, Write } from '../../wire/gen/kvs/v1/kv.js';
+import type { Range, SetRRequest, SetRStep, Write } from '../../wire/gen/kvs/v1/kv.js';
 import type { IdempotencyKey } from './gateway-call.js';
 
 /** Converts the fields of gRPC requests into the arguments of a store. All throw `INVALID`. */
@@ -18,6 +18,7 @@ import type { IdempotencyKey } from './gateway-call.js';
 /** An answer ends with the record that reaches this size, because gRPC clients accept 4 MiB. */
 export const FULL_BYTES = 1024 * 1024;
 
+const NO_VALUE = Buffer.alloc(0);
 const STATUSES = new Map<string, number>(
   Object.values(CODES).map(({ name, grpcStatus }) => [name, grpcStatus]),
 );
@@ -63,11 +64,40 @@ export function conditionsOf(request: { condition: number; ifVersion: number }):
   return { ifAbsent: condition === ConditionKind.IfAbsent };
 }
 
-export function keyWriteOf(write: Write): KeyWrite {
+export function stepsOf({ writes, steps }: SetRRequest): KeyWrite[] {
+  if (writes.length > 0 && steps.length > 0) throw invalid('set only one of `writes` and `steps`');
+  const all = [...writes.map(keyWriteOf), ...steps.map(stepOf)];
+  if (all.some(({ check }) => check !== true)) return all;
+  throw invalid('a multi-key write (setr) needs a key to write');
+}
+
+function stepOf(step: SetRStep): KeyWrite {
+  const { action, condition, ifVersion, ttlMs, keepTtl } = step;
+  if (action === undefined || action.value === false) {
+    throw invalid('a step needs one of `value`, `delete`, `add` and `check`');
+  }
+  if (keepTtl && (action.$case !== 'value' || ttlMs > 0)) {
+    throw invalid('`keep_ttl` needs a value, and excludes `ttl_ms`');
+  }
+  if (action.$case === 'add') {
+    const ifNotNegative = condition === (ConditionKind.IfNotNegative as number);
+    if (ifVersion > 0 || (condition > 0 && !ifNotNegative)) {
+      throw invalid('the only condition of an add is CONDITION_KIND_IF_NOT_NEGATIVE');
+    }
+    const add = { add: action.value, ifNotNegative, ttlMs: ttlMs || undefined };
+    return { key: toBinary(step.key), value: null, ...add };
+  }
+  const check = action.$case === 'check';
+  if (check && condition === 0) throw invalid('a check needs a condition');
+  const value = action.$case === 'value' ? action.value : NO_VALUE;
+  return { ...keyWriteOf({ ...step, value, delete: action.$case !== 'value' }), check, keepTtl };
+}
+
+function keyWriteOf(write: Write): KeyWrite {
   const { key, value, ttlMs } = write;
   if (ttlMs > LIMITS.ttlMs) throw invalid('the time to live must be from 1 ms to 10 years');
   if (write.delete && ttlMs + value.length > 0) {
-    throw invalid('a write with `delete` cannot have a value or a time to live');
+    throw invalid('a delete or a check cannot have a value or a time to live');
   }
   const content = { value: write.delete ? null : value, ttlMs: ttlMs || undefined };
   return { key: toBinary(key), ...content, ...conditionsOf(write) };

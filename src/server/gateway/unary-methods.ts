@@ -14,10 +14,10 @@ import {
   conditionsOf,
   invalid,
   keyRangeOf,
-  keyWriteOf,
   numberedBy,
   type NumberedRequest,
   serviceErrorOf,
+  stepsOf,
 } from './requests.js';
 import { scanPage } from './scan-page.js';
 
@@ -70,10 +70,7 @@ const METHODS: {
   add: (store, { key, amount, ttlIfNewMs, ifNotNegative }) =>
     store.add(toBinary(key), amount, ttlIfNewMs, { ifNotNegative }),
 
-  setR: async (store, { writes }) => {
-    if (writes.length === 0) throw invalid('a multi-key write (setr) needs at least one key');
-    return store.setr(writes.map(keyWriteOf), NO_OPTIONS);
-  },
+  setR: (store, request) => store.setr(stepsOf(request), NO_OPTIONS),
 
   getR: async (store, { keys }) => {
     const names = [...new Set(keys.map(toBinary))];

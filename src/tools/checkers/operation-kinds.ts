@@ -54,6 +54,8 @@ const KINDS = {
     // Only the command `restore` sends it.
     IfMissing: null,
     IfNotNegative: 'plain',
+    Add: null,
+    Check: null,
   } satisfies Record<Exclude<keyof typeof ConditionKind, 'None'>, Senders | null>,
   snapshot: {
     Prepare: 'plain',

@@ -4,7 +4,6 @@ import { TransactionRouter } from '../../../core/transactions/transaction-router
 import { KeyLocks } from '../../../core/transactions/key-locks.js';
 import { WaitingVotes } from '../../../core/transactions/waiting-votes.js';
 import { SnapshotReads } from '../../../core/hashed/snapshot-reads.js';
-import { unmetIn } from '../../../core/view/unmet-condition.js';
 import { changesOf } from '../../../core/common/operation.js';
 import { OperationKind } from '../../../core/common/operation-kinds.js';
 import { Participant } from '../../../core/transactions/participant.js';
@@ -205,9 +204,11 @@ export const COMMIT: readonly Sabotage[] = [
     install: () =>
       wrap(HashedKeys.prototype, 'commit', (original, self, args) => {
         const [request, operation] = args;
-        const why = unmetIn(changesOf(operation), (key) => self['records'].current(key));
-        if (why === '') original(...args);
-        else self['host'].requests.refuse(request, 0, Code.ConditionNotMet, why);
+        const unmet = changesOf(operation)
+          .map((step) => self['records'].unmet(step))
+          .find(Boolean);
+        if (unmet) self['host'].requests.refuse(request, 0, unmet.code, unmet.detail);
+        else original(...args);
       }),
   },
   {
