@@ -4,7 +4,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
-import { type Fault, jobsOf, numbers, processWith, stage, until } from './stage.js';
+import { type Fault, jobsOf, numbers, processWith, type Queue, stage, until } from './stage.js';
 
 const unknown = (): KvsError => KvsError.ofCode(Code.OutcomeUnknown, 'injected');
 
@@ -80,6 +80,46 @@ test('a listener reports events that were compacted, and continues', async () =>
   expect((await once(events, 'error'))[0]).toMatchObject({ code: 'COMPACTED' });
   const [[event]] = await Promise.all([once(events, 'added'), queue.add('later', 1)]);
   expect(event).toMatchObject({ name: 'later' });
+});
+
+describe('a large operation whose scans outlast the history', () => {
+  /** Returns a queue whose scans lose their revision after two entries, as they can at a quota. */
+  function forgetfulQueue(): Queue {
+    const handle = stage.keys.text();
+    const scan = handle.scan.bind(handle);
+    async function* cut(entries: AsyncIterable<unknown>): AsyncGenerator<unknown> {
+      let left = 2;
+      for await (const entry of entries) {
+        if (left-- === 0) throw KvsError.ofCode(Code.Compacted, 'injected');
+        yield entry;
+      }
+    }
+    handle.scan = ((range, options) => {
+      return options?.limit ? scan(range, options) : cut(scan(range, options ?? {}));
+    }) as typeof scan;
+    return processWith(undefined, { json: handle.json, text: () => handle } as never).queue();
+  }
+
+  const children = jobsOf(5).map((job) => ({ ...job, queueName: 'q' }));
+
+  test.each<[string, (queue: Queue) => Promise<unknown>]>([
+    ['drain', (queue) => queue.drain()],
+    ['clean', (queue) => queue.clean(0, 0, 'wait')],
+    ['remove', (queue) => queue.remove('parent')],
+    ['obliterate', (queue) => queue.obliterate()],
+  ])('%s removes all jobs', async (_, call) => {
+    const flow = { name: 'parent', queueName: 'q', opts: { jobId: 'parent' }, children };
+    await processWith().flows().add(flow);
+    await call(forgetfulQueue());
+    expect(await stage.keys.count({ prefix: 'bullmq/queue/bull:q/job/' })).toBe(0);
+  });
+
+  test('promoteJobs keeps the order', async () => {
+    const queue = processWith().queue();
+    await queue.addBulk(jobsOf(5).map((job) => ({ ...job, opts: { delay: 3_600_000 } })));
+    await forgetfulQueue().promoteJobs();
+    expect((await queue.getWaiting()).map(({ data }) => data)).toEqual(numbers(5));
+  });
 });
 
 describe('a large operation whose process dies', () => {

@@ -50,3 +50,5 @@ export function processWith(fault?: Fault, keys: OrderedNamespace<string> = stag
       kept(new classes.Worker(name, run && (async (job) => run(job)), { connection, ...more })),
   };
 }
+
+export type Queue = ReturnType<ReturnType<typeof processWith>['queue']>;

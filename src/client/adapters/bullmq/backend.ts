@@ -4,6 +4,7 @@ import type { IQueueBackend, JobJson, ParentKeyOpts, StreamReadRaw } from 'bullm
 
 import { Code } from '../../../core/common/codes.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
+import type { ScanOptions } from '../../index.js';
 import { add, type Added, newJob, objectionTo } from './adding.js';
 import { Reserve } from './batcher.js';
 import { performAtOnce } from './bulk.js';
@@ -297,38 +298,54 @@ export class Backend extends Finishing implements IQueueBackend {
     return this.read(async () => undefined);
   }
 
+  /**
+   * Yields the entries of a span. While space is short, the history can end during a long scan. The
+   * scan then continues at the newest revision, which suffices because each task checks its job.
+   */
+  private async *scan(
+    span: Span,
+    options: Pick<ScanOptions, 'keysOnly' | 'reverse'> = {},
+  ): AsyncGenerator<{ readonly key: string; readonly value?: string }> {
+    for (let { start, end } = span; ;) {
+      try {
+        for await (const entry of this.store.namespace.scan({ start, end }, options)) {
+          yield entry;
+          if (options.reverse) end = entry.key;
+          else start = `${entry.key}\0`;
+        }
+        return;
+      } catch (error) {
+        if (!hasCode(error, 'COMPACTED')) throw error;
+      }
+    }
+  }
+
   /** Yields a task for each job in some parts of the indexes. Ordinary jobs come last to first. */
   private async *tasksOn(type: PlaceTaskType, spans: readonly Span[]): AsyncGenerator<Task> {
-    const { store, queue } = this;
+    const { queue } = this;
     for (const span of spans) {
       const options = { keysOnly: true, reverse: span.start === queue.waiting };
-      for await (const { key } of store.namespace.scan(span, options)) {
+      for await (const { key } of this.scan(span, options)) {
         yield { type, queue: queue.name, place: key };
       }
     }
   }
 
   /**
-   * Discards all jobs or none. If the space or the history is too short to store their list, it
-   * discards one after the other, because nothing else could free that space.
+   * Discards all jobs or none. If the space is too short to store their list, it discards one after
+   * the other, because nothing else could free that space.
    */
   private async discard(tasks: () => Task[] | AsyncIterable<Task>): Promise<TaskResult[]> {
     try {
       return await this.perform(tasks());
     } catch (error) {
-      if (!isOutOfSpace(error) && !hasCode(error, 'COMPACTED')) throw error;
+      if (!isOutOfSpace(error)) throw error;
     }
     const results: TaskResult[] = [];
-    for (;;) {
-      try {
-        for await (const page of pagesOf(tasks())) {
-          results.push(...(await Promise.all(page.map((task) => this.perform([task])))).flat());
-        }
-        return results;
-      } catch (error) {
-        if (!hasCode(error, 'COMPACTED')) throw error;
-      }
+    for await (const page of pagesOf(tasks())) {
+      results.push(...(await Promise.all(page.map((task) => this.perform([task])))).flat());
     }
+    return results;
   }
 
   /** Yields the removal of the descendants of a job, each parent before its children. */
@@ -343,9 +360,9 @@ export class Backend extends Finishing implements IQueueBackend {
       const prefix = keys.of(queue).children(child);
       return (await namespace.scan({ prefix }, { keysOnly: true, limit: 1 }).toArray()).length > 0;
     };
-    for await (const page of pagesOf(namespace.scan({ prefix: keys.children(id) }))) {
+    for await (const page of pagesOf(this.scan(below(keys.children(id))))) {
       const children = page
-        .map(({ value }) => parsed<Dependency>(value))
+        .map(({ value }) => parsed<Dependency>(value!))
         .filter(({ status }) => !isGentle || status === 'unprocessed');
       const areParents = await Promise.all(children.map(hasChildren));
       for (const [at, { queue, id: child }] of children.entries()) {
@@ -369,7 +386,7 @@ export class Backend extends Finishing implements IQueueBackend {
       return ms <= untilMs && mayDiscard(tx, queue, job);
     };
     let left = limit;
-    for await (const page of pagesOf(store.namespace.scan(span, { keysOnly: true }))) {
+    for await (const page of pagesOf(this.scan(span, { keysOnly: true }))) {
       const areOld = await Promise.all(
         page.map(({ key }) => {
           const keys = keysOfJob(queue, queue.idIn(key));
@@ -384,9 +401,9 @@ export class Backend extends Finishing implements IQueueBackend {
   }
 
   private async *childrenOfOtherQueues(): AsyncGenerator<Task> {
-    const { queue, store } = this;
-    for await (const { value } of store.namespace.scan({ prefix: queue.jobs })) {
-      const { id, parent, state } = parsed<Job>(value);
+    const { queue } = this;
+    for await (const { value } of this.scan(below(queue.jobs))) {
+      const { id, parent, state } = parsed<Job>(value!);
       if (!parent || parent.queueKey === queue.name || state === 'completed') continue;
       yield { type: 'detach', queue: queue.name, child: { id, parent } };
     }

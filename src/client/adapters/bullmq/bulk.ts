@@ -13,7 +13,7 @@ import { randomBytes } from 'node:crypto';
 import { Code } from '../../../core/common/codes.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
 import { type Operation, Reserve } from './batcher.js';
-import { hasCode, isOutOfSpace, isOversized } from './errors.js';
+import { isOutOfSpace, isOversized } from './errors.js';
 import { below, type Keys } from './keys.js';
 import type { Store } from './store.js';
 import {
@@ -106,8 +106,9 @@ export class Bulk {
       if (results) return results;
     } catch (error) {
       // The stored chunks must not take the space that is needed to remove jobs.
-      const isShort = isOutOfSpace(error) || hasCode(error, 'COMPACTED');
-      if (isShort && this.chunks > 0) await this.tidy((tx) => this.forget(tx)).catch(ignore);
+      if (isOutOfSpace(error) && this.chunks > 0) {
+        await this.tidy((tx) => this.forget(tx)).catch(ignore);
+      }
       throw error;
     }
     return this.complete().catch((error: Error) => {
