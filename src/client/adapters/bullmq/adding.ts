@@ -2,7 +2,7 @@
 import type { JobJson } from 'bullmq';
 
 import { wholeMs } from '../../adapter-parts.js';
-import { checkFinite, priorityIn } from './arguments.js';
+import { checkFinite, checkOptions, needNumber, priorityIn } from './arguments.js';
 import { Refusal } from './errors.js';
 import { holdParent, parentOf, releaseIfDone, releaseIfLeft, setStatus } from './flows.js';
 import { emit, enqueue, type Job, patch, readJob, toDelayed } from './jobs.js';
@@ -28,10 +28,10 @@ export function newJob(json: JobJson, id: string | undefined): Job {
   // Redis also takes numbers as text, and `+` would join those.
   const numbers = {
     timestamp: Number(timestamp),
-    delay: Number(json.delay ?? opts.delay) || 0,
+    delay: needNumber('opts.delay', (json.delay ?? opts.delay) || 0),
     priority: priorityIn(opts.priority),
   };
-  checkFinite('opts', opts);
+  checkOptions(opts);
   checkFinite('opts', numbers);
   const links = { parent, parentKey, repeatJobKey, deduplicationId };
   return { id: id ?? '', name, data, opts, ...numbers, ...links };

@@ -6,6 +6,7 @@ import { Code } from '../../../core/common/codes.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
 import type { ScanOptions } from '../../index.js';
 import { add, type Added, newJob, objectionTo } from './adding.js';
+import { needNumber } from './arguments.js';
 import { Reserve } from './batcher.js';
 import { performAtOnce } from './bulk.js';
 import {
@@ -155,8 +156,9 @@ export class Backend extends Finishing implements IQueueBackend {
     _count?: number,
     untilMs = Date.now(),
   ): Promise<number> {
+    const span = this.queue.before(state, needNumber('timestamp', untilMs) + 1);
     await this.waitUntilSettled();
-    await this.perform(this.tasksOn('retry', [this.queue.before(state, Number(untilMs) + 1)]));
+    await this.perform(this.tasksOn('retry', [span]));
     return 0;
   }
 
@@ -168,6 +170,7 @@ export class Backend extends Finishing implements IQueueBackend {
   }
 
   async cleanJobsByState(state: string, untilMs: number, limit = 0): Promise<string[]> {
+    needNumber('grace', untilMs);
     await this.waitUntilSettled();
     const tasks: Task[] = [];
     for await (const task of this.oldJobs(state, untilMs, limit || Infinity)) tasks.push(task);

@@ -2,7 +2,7 @@ import type { JobProgress, JobsOptions, RepeatableOptions, RetryOptions } from '
 
 import { Code } from '../../../core/common/codes.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
-import { checkFinite, numberIn, priorityIn } from './arguments.js';
+import { checkFinite, checkOptions, needNumber, numberIn, priorityIn } from './arguments.js';
 import { refusal, Refusal } from './errors.js';
 import { parentOf, releaseIfLeft, retryFinished, setStatus } from './flows.js';
 import {
@@ -88,10 +88,11 @@ export class Changes extends Queries {
     return this.change(id, 'addLog', append, text.length);
   }
 
-  clearLogs(id: string, keep?: number): Promise<void> {
+  async clearLogs(id: string, keep?: number): Promise<void> {
+    const rows = rowsIn(needNumber('keepLogs', keep || 0));
     return this.runInReserve(async (tx) => {
       const { log } = (await readJob(tx, this.queue, id)) ?? {};
-      if (log) await this.truncateLog(tx, id, log, rowsIn(keep));
+      if (log) await this.truncateLog(tx, id, log, rows);
     });
   }
 
@@ -134,10 +135,12 @@ export class Changes extends Queries {
       const why = 'the jobs of a scheduler cannot have `withTransaction`; nothing was changed';
       throw KvsError.ofCode(Code.Invalid, why, 'let the job make these writes');
     }
-    checkFinite('opts', { ...template, repeat });
+    checkOptions(template);
+    checkFinite('repeat', repeat);
     priorityIn(template.priority);
     // Redis also takes numbers as text, and `+` would join those.
-    const [every, offset] = [Number(repeat.every) || undefined, Number(repeat.offset) || undefined];
+    const every = needNumber('repeat.every', repeat.every || 0) || undefined;
+    const offset = needNumber('repeat.offset', repeat.offset || 0) || undefined;
     const opts = unlessEmpty(JSON.stringify(template, (_, value: unknown) => value ?? undefined));
     const wanted = { ...repeat, next, every, offset, data: unlessEmpty(data), opts };
     const bytes = data.length;
@@ -163,7 +166,10 @@ export class Changes extends Queries {
     await this.configure({ paused: isPaused ? '1' : undefined }, isPaused ? 'paused' : 'resumed');
   }
 
-  setQueueMeta(values: Record<string, string | number>): Promise<number> {
+  async setQueueMeta(values: Record<string, string | number>): Promise<number> {
+    for (const name of ['concurrency', 'max', 'duration']) {
+      if (name in values) needNumber(name, values[name]);
+    }
     return this.configure(asTexts(values));
   }
 
@@ -171,7 +177,8 @@ export class Changes extends Queries {
     return this.configure(Object.fromEntries(names.map((name) => [name, undefined])));
   }
 
-  setRateLimit(ms: number): Promise<void> {
+  async setRateLimit(given: number): Promise<void> {
+    const ms = needNumber('expireTimeMs', given);
     return this.run((tx) => openWindow(tx, this.queue, ms, 2 ** 52));
   }
 

@@ -5,6 +5,7 @@ import type { WorkerOptions } from 'bullmq';
 import { backoffMs } from '../../../runtime/backoff.js';
 import { clock, sleep, type Timer } from '../../../runtime/clock.js';
 import type { OrderedNamespace } from '../../index.js';
+import { needNumber } from './arguments.js';
 import { type Operation, OUTAGE_PAUSE_MS, Reserve, type RunOptions } from './batcher.js';
 import { Bulk, type BulkOptions } from './bulk.js';
 import { hasCode, isTransient } from './errors.js';
@@ -53,6 +54,10 @@ export class Lifecycle extends EventEmitter {
     private readonly isWorker: boolean,
   ) {
     super();
+    if (settings.limiter?.max) {
+      needNumber('limiter.max', settings.limiter.max);
+      needNumber('limiter.duration', settings.limiter.duration);
+    }
     this.qualifiedName = `${settings.prefix ?? 'bull'}:${name}`;
     this.queue = new Keys(store.root, this.qualifiedName);
     if (isWorker) this.list(this.clientName(settings.name ? `:w:${settings.name}` : ''));

@@ -20,7 +20,7 @@ const AT_ONCE = 100;
 
 /** A limit that is no number, such as null, must not count as 0, which would remove all jobs. */
 export function keepOf(option: boolean | number | Keep | undefined): Keep {
-  if (typeof option === 'number') return keepOf({ count: option });
+  if (numberIn(option) !== undefined) return keepOf({ count: Number(option) });
   if (typeof option !== 'object') return option ? { count: 0 } : {};
   const [count, limit] = [numberIn(option?.count), numberIn(option?.limit)];
   return {
