@@ -79,8 +79,8 @@ function outside({ number, type, range }: Field): Buffer[] {
       return values.map((value) => whole(number, value));
     }
     case 'many': {
-      const isNumber = range.each?.kind === 'whole' || type === 'int64';
-      const one = isNumber ? whole(number, range.each?.least ?? 0) : text(number, Buffer.alloc(0));
+      const least = range.each?.kind === 'whole' ? range.each.least : 0;
+      const one = /int\d+$/.test(type) ? whole(number, least) : text(number, Buffer.alloc(0));
       return [Buffer.concat(Array.from({ length: range.most + 1 }, () => one))];
     }
   }

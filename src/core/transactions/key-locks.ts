@@ -9,7 +9,7 @@ export class KeyLocks {
     return this.holders.size === 0 ? undefined : this.holders.get(key);
   }
 
-  /** Locks the keys that a group writes or checks. Returns false if another one held any of them. */
+  /** Locks the keys that a group writes or checks. False if another one held any of them. */
   lock(writes: readonly { readonly key: Key }[], group: string): boolean {
     let wereFree = true;
     for (const { key } of writes) {

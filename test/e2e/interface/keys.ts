@@ -134,8 +134,8 @@ export function keyCases(stage: Stage): void {
       const unmet = keys.setr([...writes, { key: 'c', value: '', ifVersion: 1 }], options);
       expect([await codeOf(unmet), await keys.count()]).toEqual(['CONDITION_NOT_MET', 1]);
       const written = await keys.setr(writes, options);
-      expect(written).toStrictEqual({ version: NUMBER });
-      const a = { key: 'a', value: '1', ...written, origin: ORIGIN };
+      expect(written).toStrictEqual({ version: NUMBER, sums: [] });
+      const a = { key: 'a', value: '1', version: written.version, origin: ORIGIN };
       const b = { ...a, key: 'b', value: '2' };
       expect(await keys.getr(['b', 'old', 'a', 'b'])).toStrictEqual([b, null, a, b]);
       expect([await hoursOf(keys, 'a'), await hoursOf(keys, 'b')]).toEqual([0, 1]);
