@@ -76,7 +76,10 @@ test('unary calls and frames of every kind need the right permission for their k
     ],
     getR: ['read', (client, done) => client.getR({ keys: [key], namespace: '' }, done)],
     set: ['write', (client, done) => client.set({ ...write, ...anonymous }, done)],
-    setR: ['write', (client, done) => client.setR({ writes: [write], ...anonymous }, done)],
+    setR: [
+      'write',
+      (client, done) => client.setR({ writes: [write], steps: [], ...anonymous }, done),
+    ],
     delete: ['write', (client, done) => client.delete({ ...write, ...anonymous }, done)],
   };
   const { PERMISSION_DENIED, OK } = status;
