@@ -31,6 +31,8 @@ export interface Failure {
   readonly exitCode: number;
   readonly retryable: boolean;
   readonly oldestRevision?: number;
+  /** The key of the step of a `setr` that cannot be done. */
+  readonly key?: string | Uint8Array;
 }
 
 /** A failure that the command line detects. */
@@ -60,7 +62,7 @@ export function badFile(message: string, hint: string): CommandError {
 /** Converts any thrown value into a failure that can be shown (U1). */
 export function failureOf(error: unknown): Failure {
   const message = error instanceof Error ? error.message : String(error);
-  const { code, path, syscall, hint, exitCode, retryable, oldestRevision } =
+  const { code, path, syscall, hint, exitCode, retryable, oldestRevision, key } =
     error as Partial<SomeError>;
   if (code === 'ENOSPC' || code === 'EDQUOT' || code === 'EFBIG') {
     const what = path === undefined ? message : `${path} cannot be written: ${code}`;
@@ -77,6 +79,7 @@ export function failureOf(error: unknown): Failure {
     exitCode: exitCode ?? Exit.Refused,
     retryable: retryable ?? false,
     ...(oldestRevision !== undefined && { oldestRevision }),
+    ...(key !== undefined && { key }),
   };
 }
 
@@ -94,10 +97,11 @@ export function failureLine(program: string, { code, message, hint }: Failure): 
   return `${escapeLine(line)}\n`;
 }
 
-/** Returns the failure as JSON, for programs. */
-export function failureJson({ code, message, hint, retryable, oldestRevision }: Failure): string {
+/** Returns the failure as JSON, for programs. `more`: further fields. */
+export function failureJson(failure: Failure, more: object = {}): string {
+  const { code, message, hint, retryable, oldestRevision } = failure;
   const error = { code, message, hint, retryable, oldest_revision: oldestRevision?.toString() };
-  return `${escapeLine(JSON.stringify({ error }))}\n`;
+  return `${escapeLine(JSON.stringify({ error: { ...error, ...more } }))}\n`;
 }
 
 function fileFailure(systemCode: string, path: string): Failure {

@@ -109,7 +109,8 @@ export class Output {
   }
 
   fail(failure: Failure): void {
-    this.stderr.write(this.json ? failureJson(failure) : failureLine(this.program, failure));
+    const key = failure.key === undefined ? {} : bytesField('key', failure.key);
+    this.stderr.write(this.json ? failureJson(failure, key) : failureLine(this.program, failure));
   }
 
   /** Colours if stdout is a terminal and `NO_COLOR` is not set. */

@@ -76,7 +76,18 @@ describe('usage', () => {
     ['an empty setr', ['setr']],
     ['an empty getr', ['getr']],
     ['a key twice in a setr', ['setr', 'a', '1', '--del', 'a']],
-    ['a condition on another key', ['setr', 'a', '1', '--if', 'b=1']],
+    ['only a condition', ['setr', '--if', 'b=1']],
+    ['two conditions on a checked key', ['setr', 'a', '1', '--if', 'b=1', '--if', 'b=2']],
+    ['an add without a number', ['setr', '--add', 'a']],
+    ['an add without a key', ['setr', '--add', '=1']],
+    ['an add of a fraction', ['setr', '--add', 'a=1.5']],
+    ['an add to a written key', ['setr', 'a', '1', '--add', 'a=1']],
+    ['a version for an add', ['setr', '--add', 'a=1', '--if', 'a=1']],
+    ['a lower bound without an add', ['setr', 'a', '1', '--if-not-negative', 'a']],
+    ['a time for a new key without an add', ['setr', '--add', 'a=1', '--ttl-if-new', 'b=1m']],
+    ['a time for a new key without a unit', ['setr', '--add', 'a=1', '--ttl-if-new', 'a=1']],
+    ['a kept time without a value', ['setr', '--add', 'a=1', '--keep-ttl']],
+    ['a kept time beside a new one', ['set', 'a', '1', '--keep-ttl', '--ttl', '1m']],
     ['a condition without a version', ['setr', 'a', '1', '--if', 'a']],
     ['standard input twice', ['setr', 'a', '-', 'b', '-']],
   ])('%s: exit code 2 and one line', async (_name, argv) => {
@@ -328,6 +339,56 @@ test('setr: the last "=" separates, deletions and conditions belong to one commi
     servers: [],
     epoch: 3,
   });
+});
+
+test('setr: adds, checks and kept times belong to one commit, which prints the sums', async () => {
+  let sent: unknown;
+  const client = {
+    setr: async (steps: unknown) => {
+      sent = steps;
+      return { txid: 't-1', version: 9, participants: 1, epoch: 3, sums: [0, 12] };
+    },
+  };
+  const adds = ['--add', 'in stock=-1', '--add', 'a=b=2', '--ttl-if-new', 'a=b=1m'];
+  const conditions = ['--if-not-negative', 'in stock', '--if', 'price=4'];
+  const argv = ['setr', 'cart', 'x', '--keep-ttl', ...conditions, ...adds];
+  const { stdout } = await kvsClient(argv, { client });
+  expect(sent).toEqual([
+    { key: 'cart', value: 'x', keepTtl: true },
+    { key: 'in stock', add: -1, ifNotNegative: true },
+    { key: 'a=b', add: 2, ttlIfNewMs: 60_000 },
+    { key: 'price', check: true, ifVersion: 4 },
+  ]);
+  expect(stdout.split('\n').slice(1)).toEqual(['in\\x20stock 0', 'a=b 12', '']);
+  expect(JSON.parse((await kvsClient([...argv, '-o', 'json'], { client })).stdout).sums).toEqual([
+    { key: 'in stock', value: '0' },
+    { key: 'a=b', value: '12' },
+  ]);
+});
+
+test.each([
+  ['73', { key: 's' }],
+  ['ff', { key_base64: '/w==' }],
+])('setr: in JSON, a refusal has the key %s of its step', async (hex, field) => {
+  const key = Buffer.from(hex, 'hex');
+  const refusal = Object.assign(KvsError.ofCode(Code.ConditionNotMet, 'no'), { key });
+  const client = { setr: () => Promise.reject(refusal) };
+  const argv = ['--key-format', 'hex', '-o', 'json', 'setr', '--add', `${hex}=-1`];
+  const { code, stderr } = await kvsClient(argv, { client });
+  expect(code).toBe(4);
+  expect(JSON.parse(stderr).error).toMatchObject({ code: 'CONDITION_NOT_MET', ...field });
+});
+
+test('set --keep-ttl keeps the time to live, and claims no former version', async () => {
+  let sent: unknown;
+  const set = async (_key: string, _value: string, options: unknown) => {
+    sent = options;
+    return WRITTEN;
+  };
+  const argv = ['set', 'a', '1', '--keep-ttl', '-o', 'json'];
+  const { stdout } = await kvsClient(argv, { client: { set } });
+  expect(sent).toEqual({ keepTtl: true });
+  expect(JSON.parse(stdout)).toEqual({ key: 'a', version: '7', ...ORIGIN });
 });
 
 describe('add', () => {

@@ -1,4 +1,4 @@
-// `kvs-client call`, `shell`, `bench` and the totals of `status` on real processes.
+// `kvs-client call`, `shell`, `setr`, `bench` and the totals of `status` on real processes.
 import { expect, jest, test } from '@jest/globals';
 
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
@@ -26,6 +26,23 @@ test('call reaches every service by reflection; shell runs lines on one connecti
     expect.objectContaining({ found: true, value: 'aGVsbG8=' }),
     expect.objectContaining({ bucket_count: expect.any(Number) }),
   ]);
+});
+
+test('setr sells the last item once, and names the key that refuses it', async () => {
+  const cluster = await sharedCluster();
+  const prefix = unique('shop');
+  const [stock, cart, closed] = [`${prefix}stock`, `${prefix}cart`, `${prefix}closed`];
+  const kvs = await clientOf(cluster);
+  await Promise.all([kvs.set(stock, '1'), kvs.set(cart, 'tea', { ttlMs: 3_600_000 })]);
+  const steps = ['--add', `${stock}=-1`, '--if-not-negative', stock, '--if', `${closed}=0`];
+  const buy = (value: string) =>
+    cluster.client(['-o', 'json', 'setr', cart, value, '--keep-ttl', ...steps]);
+  expect(JSON.parse(String((await buy('paid')).stdout)).sums).toEqual([{ key: stock, value: '0' }]);
+  expect(JSON.parse((await buy('twice')).stderr).error).toMatchObject({ key: stock });
+  await Promise.all([kvs.set(stock, '1'), kvs.set(closed, '')]);
+  expect(JSON.parse((await buy('late')).stderr).error).toMatchObject({ key: closed });
+  expect(await kvs.text().getr([stock, cart])).toMatchObject([{ value: '1' }, { value: 'paid' }]);
+  expect(await kvs.ttl(cart)).toBeGreaterThan(0);
 });
 
 test('bench changes no key that it did not create, and deletes its own', async () => {

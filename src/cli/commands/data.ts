@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 
-import type { Bytes, Conditions, Write } from '../../client/index.js';
+import type { Bytes, Conditions, SetrStep } from '../../client/index.js';
 import type { DetailedWrite } from '../../client/internal.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import { bucketOf } from '../../core/view/key-location.js';
@@ -12,6 +12,7 @@ import { refuseUnlessOrdered } from '../client/keys.js';
 import { gather, parseAmount, parseDuration, parseLeaseId, parseVersion } from '../options.js';
 import { bytesField, printable, recordLine, secondsText } from '../output.js';
 import type { Session } from '../client/session.js';
+import { type SetrOptions, setrSteps } from '../client/setr-steps.js';
 
 interface GetOptions extends InSession {
   readonly confirm?: boolean;
@@ -28,6 +29,7 @@ interface DelOptions extends Conditions, InSession {
 interface SetCommandOptions extends Conditions, InSession {
   /** In ms. */
   readonly ttl?: number;
+  readonly keepTtl?: boolean;
   readonly lease?: number | bigint;
 }
 
@@ -75,6 +77,13 @@ export function addDataCommands(program: Command, session: Session): void {
     )
     .addOption(ifVersion())
     .option('--ttl <duration>', 'let the value expire after this time', parseDuration)
+    .addOption(
+      new Option('--keep-ttl', 'keep the time to live or the lease of the key').conflicts([
+        'ttl',
+        'lease',
+        'session',
+      ]),
+    )
     .addOption(
       new Option(
         '--lease <lease>',
@@ -130,15 +139,26 @@ export function addDataCommands(program: Command, session: Session): void {
       'keys and values in turn; one value may be - to read standard input',
     )
     .option('--del <key>', 'also delete this key (repeatable)', gather)
+    .option('--add <key=number>', 'also add to this key, and print the sum (repeatable)', gather)
     .option(
       '--if <key=version>',
-      'only if the key has this version; 0: the key does not exist (repeatable)',
+      'only if the key, written or not, has this version; 0: it does not exist (repeatable)',
       gather,
     )
-    .addHelpText('after', '\nExample:\n  $ kvs-client setr from 90 to 110 --if from=4294967301')
-    .action((pairs: string[], options: { del?: string[]; if?: string[] }) =>
-      setr(session, pairs, options.del ?? [], options.if ?? []),
-    );
+    .option(
+      '--if-not-negative <key>',
+      'only if the sum of this --add is not below 0 (repeatable)',
+      gather,
+    )
+    .option(
+      '--ttl-if-new <key=duration>',
+      'if --add creates this key, let it expire after this time (repeatable)',
+      gather,
+    )
+    .option('--keep-ttl', 'the keys that get a value keep their time to live or their lease')
+    .addHelpText('after', '\nExamples:\n  $ kvs-client setr from 90 to 110 --if from=4294967301')
+    .addHelpText('after', '  $ kvs-client setr order/7 tea --add stock=-1 --if-not-negative stock')
+    .action((pairs: string[], options: SetrOptions) => setr(session, pairs, options));
   program
     .command('getr')
     .description('print several keys as they were at one instant, one per line')
@@ -212,8 +232,10 @@ async function set(
       ...(ttl !== undefined && { ttlMs: ttl }),
     });
     const was = written.previous === 0 ? '' : ` (was ${written.previous})`;
+    // On a hashed key this write is a transaction, which reports no former version.
+    const unknown = conditions.keepTtl === true && !isOrdered && { previous: undefined };
     await session.output.result(
-      { ...bytesField('key', key), ...writtenFields(written) },
+      { ...bytesField('key', key), ...writtenFields(written), ...unknown },
       `OK version ${written.version}${was}`,
     );
   });
@@ -287,31 +309,34 @@ async function addNumber(
   if (ttlMs > 0 && !output.json) output.note(`the key expires in ${secondsText(ttlMs)}`);
 }
 
-async function setr(
-  session: Session,
-  pairs: string[],
-  deletions: string[],
-  conditions: string[],
-): Promise<void> {
-  const writes = setrWrites(pairs, deletions, conditions);
-  const filled: Write[] = [];
-  for (const write of writes) {
-    const { value } = write;
-    const key = session.key(write.key);
+async function setr(session: Session, pairs: string[], options: SetrOptions): Promise<void> {
+  const filled: SetrStep[] = [];
+  for (const step of setrSteps(pairs, options)) {
+    const { value } = step;
+    const key = session.key(step.key);
     const bytes = value === undefined ? {} : { value: await session.value(value) };
-    filled.push({ ...write, key, ...bytes } as Write);
+    filled.push({ ...step, key, ...bytes } as SetrStep);
   }
   const { keys: client, inside, space } = await session.keys();
-  const { txid, version, participants, epoch } = await client.setr(filled);
+  const { txid, version, participants, epoch, sums } = await client.setr(filled);
   const view = await inside.view();
   const primaries = filled.flatMap(({ key }) => {
     const stored = keyIn(space.number, Buffer.from(key).toString('latin1'));
     return view.rows[bucketOf(stored, view)]?.replicas[0] ?? [];
   });
   const servers = [...new Set(primaries)];
-  await session.output.result(
-    { committed: true, txid, version: String(version), participants, servers, epoch },
+  const added = filled
+    .filter(({ add }) => add !== undefined)
+    .map(({ key }, at) => ({ key, value: String(sums[at]) }));
+  const fields = added.map(({ key, value }) => ({ ...bytesField('key', key), value }));
+  const json = { committed: true, txid, version: String(version), participants, servers, epoch };
+  const lines = [
     `committed version ${version} ${commitText(participants, servers)}`,
+    ...added.map(({ key, value }) => recordLine(session.keyText(key), value)),
+  ];
+  await session.output.result(
+    { ...json, ...(added.length > 0 && { sums: fields }) },
+    lines.join('\n'),
   );
 }
 
@@ -345,56 +370,4 @@ async function getr(session: Session, keys: readonly Bytes[]): Promise<void> {
     for (const { json, cells } of lines)
       await output.result(json, recordLine(cells[0]!, ...cells.slice(1)));
   if (records.includes(null)) session.exitCode = Exit.NotFound;
-}
-
-type TextWrite = Conditions & { key: string; value?: string; delete?: boolean };
-
-/** Parses the writes of a `setr`. Each key occurs once, and only written keys have conditions. */
-export function setrWrites(
-  pairs: readonly string[],
-  deletions: readonly string[],
-  conditions: readonly string[],
-): TextWrite[] {
-  if (pairs.length % 2 !== 0) {
-    const hint = 'write KEY VALUE pairs, and quote values that contain spaces';
-    throw CommandError.usage('the last key has no value', hint);
-  }
-  const writes = new Map<string, TextWrite>();
-  const add = (write: TextWrite): void => {
-    if (writes.has(write.key)) {
-      const what = `the key "${printable(write.key)}" appears twice`;
-      throw CommandError.usage(what, 'write or delete each key once');
-    }
-    writes.set(write.key, write);
-  };
-  for (let at = 0; at < pairs.length; at += 2) {
-    add({ key: pairs[at] ?? '', value: pairs[at + 1] ?? '' });
-  }
-  for (const key of deletions) add({ key, delete: true });
-  if (writes.size === 0) throw CommandError.usage('no key is given', 'see kvs-client setr --help');
-  for (const condition of conditions) addCondition(writes, condition);
-  return [...writes.values()];
-}
-
-function addCondition(writes: Map<string, TextWrite>, condition: string): void {
-  const match = /^(.*)=(\d+)$/s.exec(condition);
-  const version = Number(match?.[2]);
-  if (match === null || !Number.isSafeInteger(version)) {
-    const what = 'a value of --if does not have the form KEY=VERSION';
-    throw CommandError.usage(what, 'versions are what get and set print; 0 means absent');
-  }
-  const key = match[1] ?? '';
-  const write = writes.get(key);
-  if (write === undefined) {
-    const what = `--if names "${printable(key)}", which this transaction does not write`;
-    throw CommandError.usage(
-      what,
-      'conditions apply to keys written or deleted in the transaction',
-    );
-  }
-  if (write.ifVersion !== undefined) {
-    const what = `the key "${printable(key)}" has two conditions`;
-    throw CommandError.usage(what, 'give one --if for each key');
-  }
-  writes.set(key, { ...write, ifVersion: version });
 }
