@@ -2,11 +2,19 @@ import process from 'node:process';
 
 import { type TextChanges, AdapterKeys } from '../adapter-keys.js';
 import { type AnyNamespace, checkAdapter, lifeMs } from '../adapter-parts.js';
-import { FUNCTION, optional } from '../arguments.js';
+import { type ArgumentCheck, FUNCTION, optional, refused } from '../arguments.js';
+
+/** Text stands for its number, as in the `ttl` of an item. */
+const SECONDS: ArgumentCheck = (value) => {
+  const isTime = (typeof value === 'number' || typeof value === 'string') && Number(value) >= 0;
+  return isTime ? null : refused(value, 'a number of seconds, at least 0');
+};
 
 export interface UnstorageDriverOptions {
   /** Prefix of the keys. Default: `unstorage/`. */
   readonly prefix?: string | undefined;
+  /** Time to live of an item without its own `ttl`, in seconds. Default: 0, which is unlimited. */
+  readonly ttl?: number | undefined;
   /** Receives the error of a listener, or of a failed watch. Default: a process warning. */
   readonly onError?: ((error: Error) => void) | undefined;
 }
@@ -38,8 +46,8 @@ export function unstorageDriver(
   namespace: AnyNamespace,
   options: UnstorageDriverOptions = {},
 ): UnstorageDriver {
-  checkAdapter(namespace, options, { onError: optional(FUNCTION) });
-  const { prefix = 'unstorage/', onError = (error) => process.emitWarning(error) } = options;
+  checkAdapter(namespace, options, { ttl: optional(SECONDS), onError: optional(FUNCTION) });
+  const { prefix = 'unstorage/', ttl, onError = (error) => process.emitWarning(error) } = options;
   const items = new AdapterKeys(namespace, prefix);
   const watches = new Set<TextChanges>();
   return {
@@ -47,7 +55,7 @@ export function unstorageDriver(
     flags: { ttl: true },
     hasItem: async (key) => (await items.ttl(key)) !== null,
     getItem: async (key) => (await items.get(key)) ?? null,
-    setItem: async (key, value, given) => items.set(key, value, lifeMs(given?.ttl, 1000)),
+    setItem: async (key, value, given) => items.set(key, value, lifeMs(given?.ttl ?? ttl, 1000)),
     removeItem: async (key) => void (await items.delete(key)),
     async getMeta(key) {
       const ttlMs = await items.ttl(key);

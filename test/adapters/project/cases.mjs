@@ -225,9 +225,9 @@ export const CASES = {
     assertLeft(await keys.ttl(`${prefix}n/b`), 2 * HOUR_MS);
   },
 
-  async 'unstorage has batches, mounts and metadata'({ handles }) {
+  async 'unstorage has batches, mounts, metadata and a default ttl'({ handles }) {
     const storage = createStorage();
-    storage.mount('data', unstorageDriver(handles[0], { prefix: `${randomUUID()}/` }));
+    storage.mount('data', unstorageDriver(handles[0], { prefix: `${randomUUID()}/`, ttl: 36_000 }));
     const items = ['data:a', 'data:b:c'].map((key) => ({ key, value: { key } }));
     await storage.setItems(items, { ttl: 3600 });
     assert.deepEqual(await storage.getItems(['data:a', 'data:b:c']), items);
@@ -236,6 +236,11 @@ export const CASES = {
     assertLeft(ttl * 1000, HOUR_MS);
     assert.equal(owner, 'ann');
     assert.deepEqual(await storage.getKeys('data', { maxDepth: 1 }), ['data:a']);
+    await storage.setItem('data:usual', 1);
+    assertLeft((await storage.getMeta('data:usual')).ttl * 1000, 10 * HOUR_MS);
+    await storage.setItem('data:endless', 1, { ttl: 0 });
+    assert.equal(await storage.getItem('data:endless'), 1);
+    assert.equal((await storage.getMeta('data:endless')).ttl, undefined);
     await storage.clear('data');
     assert.deepEqual(await storage.getKeys(), []);
   },

@@ -192,7 +192,12 @@ test('a Fastify session without an expiry or `rolling` ends after its last use',
 test('wrong arguments are refused at once', () => {
   for (const adapter of [rateLimitStore, sessionStore, keyvStore, unstorageDriver]) {
     assert.throws(() => adapter(Promise.resolve(kvs)), { code: 'INVALID', message: /await/ });
-    assert.throws(() => adapter(kvs, { ttl: 5 }), { code: 'INVALID', message: /ttl is unknown/ });
+    const name = adapter === unstorageDriver ? 'ttlMs' : 'ttl';
+    const message = new RegExp(`${name} is unknown`);
+    assert.throws(() => adapter(kvs, { [name]: 5 }), { code: 'INVALID', message });
+  }
+  for (const ttl of [-1, '1h', NaN, true]) {
+    assert.throws(() => unstorageDriver(kvs, { ttl }), { code: 'INVALID' });
   }
   const options = { secret: 's', resave: false, saveUninitialized: false };
   assert.throws(() => session({ ...options, store: sessionStore(kvs) }), /base: session\.Store/);
