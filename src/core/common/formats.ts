@@ -5,7 +5,8 @@
 export const FORMATS = {
   /**
    * In the file `identity`. It also covers the rows of the state engine, and each key's bucket.
-   * From 21 on, the log may have the record `committed`.
+   * From 21 on, the log may have the record `committed`, entries may have the sums and checked
+   * keys of a `setr`, and the results kept for retries may have its sums.
    */
   'data directory': 21,
   /** In the header of each segment. It also covers the records, entries and views in the log. */
