@@ -1,4 +1,5 @@
-// The routes, with a rate limit, sessions and a cache.
+// The routes, with a rate limit, sessions, a cache and a checkout.
+import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import { KvsError } from '@kvsdb/client';
@@ -21,7 +22,7 @@ export function createSessions(kvs, secret) {
 export function createApp(kvs, config, sessions, receipts) {
   const app = express();
   const prices = kvs.json('prices/');
-  const orders = kvs.json('orders/');
+  const shop = kvs.json();
 
   app.use(
     rateLimit({
@@ -57,10 +58,16 @@ export function createApp(kvs, config, sessions, receipts) {
   app.post('/orders/:item', async (request, response) => {
     const [{ user }, { item }] = [request.session, request.params];
     if (user === undefined) return response.status(401).json({ error: 'log in' });
-    // The client repeats this request after a failover, and the servers apply it once.
-    const { value } = await orders.add(item);
-    await receipts.add('receipt', { user, item, number: value });
-    response.json({ ordered: value });
+    // All three steps take effect, or none. The client repeats the request after a failover, and
+    // the servers apply it once.
+    const { sums } = await shop.setr([
+      { key: `stock/${item}`, add: -1, ifNotNegative: true },
+      { key: `orders/${item}`, add: 1 },
+      { key: `purchases/${randomUUID()}`, value: { user, item } },
+    ]);
+    const [left, number] = sums;
+    await receipts.add('receipt', { user, item, number });
+    response.json({ ordered: number, left });
   });
 
   app.get('/report', async (request, response) => {
@@ -68,6 +75,9 @@ export function createApp(kvs, config, sessions, receipts) {
   });
 
   app.use((error, request, response, next) => {
+    if (error.code === 'CONDITION_NOT_MET' && error.key?.startsWith('stock/')) {
+      return response.status(409).json({ error: 'sold out' });
+    }
     if (!(error instanceof KvsError && error.retryable) || response.headersSent) return next(error);
     response.status(503).json({ error: error.code, outcome: error.outcome });
   });

@@ -15,6 +15,8 @@ const cluster = await testCluster({ servers: 3 });
 const kvs = await cluster.connect({ timeoutMs: 30_000 });
 const config = kvs.json('config/');
 await config.set('reportEveryMs', 100);
+const stock = kvs.json('stock/');
+await Promise.all([stock.set('tea', 1), stock.set('cake', 3), stock.set('milk', 42)]);
 const instances = await Promise.all([startInstance(), startInstance()]);
 const [one, other] = instances;
 
@@ -82,6 +84,20 @@ test('the instances share the cache', async () => {
   assert.deepEqual((await request(other, 'GET', '/prices/tea')).body, { price: 300, cached: true });
 });
 
+test('the instances sell each item once', async () => {
+  const cookie = await login(one, 'eve');
+  const order = (_, at) => request(instances[at % 2], 'POST', '/orders/cake', cookie);
+  const answers = await Promise.all(Array.from({ length: 5 }, order));
+  assert.deepEqual(answers.map(({ status }) => status).toSorted(), [200, 200, 200, 409, 409]);
+  const counters = await kvs.json().getr(['stock/cake', 'orders/cake']);
+  assert.deepEqual(
+    counters.map(({ value }) => value),
+    [0, 3],
+  );
+  const purchases = await kvs.json('purchases/').scan().toArray();
+  assert.equal(purchases.filter(({ value }) => value.user === 'eve').length, 3);
+});
+
 test('a new limit applies without a restart, to both instances together', async () => {
   await setLimit(5);
   const answers = await Promise.all(
@@ -104,6 +120,7 @@ test('no order or receipt is lost or repeated when a server is killed', async (t
     assert.equal(status, 200);
   }
   assert.equal((await kvs.json().get('orders/milk')).value, 42);
+  assert.equal((await stock.get('milk')).value, 0);
   const all = Array.from({ length: 42 }, (_, at) => ({
     user: 'bob',
     item: 'milk',

@@ -157,5 +157,5 @@ test('the tests of examples/web-service pass', async () => {
   expect(scripts.test).toBe('node --test');
   const copy = join(project, 'example');
   cpSync(EXAMPLE, copy, { recursive: true, filter: (path) => !path.endsWith('node_modules') });
-  expect(await node(copy, ['--test', '--test-reporter=tap'])).toMatch(/# pass 7\n# fail 0\n/);
+  expect(await node(copy, ['--test', '--test-reporter=tap'])).toMatch(/# pass 8\n# fail 0\n/);
 });
