@@ -159,6 +159,16 @@ function refused(command: (admin: Admin) => Promise<unknown>, reason: RegExp): C
   });
 }
 
+/** Returns a case in which `write` gives the key `a` the value 3, and keeps its time to live. */
+function keepsTtl(write: (space: Namespace, key: string) => Promise<unknown>): Case {
+  return async ({ space, root, a, event }) => {
+    await root.space.expire(a, TTL_MS);
+    await event();
+    await write(space, a);
+    expect([text(await space.get(a)), (await space.ttl(a))! > 0]).toEqual(['3', true]);
+  };
+}
+
 async function userOf({ root, own }: Scene): Promise<User[]> {
   return (await root.kvs.admin.users.list()).filter(({ name }) => name === own);
 }
@@ -179,6 +189,7 @@ const CLIENT: Record<string, Case> = {
       version,
     );
   },
+  'Namespace.set/keepTtl': keepsTtl((space, key) => space.set(key, '3', { keepTtl: true })),
   'Namespace.set/under': async ({ space: former, own, a, event, reopen }) => {
     const lock = await former.lock(own, { ttlMs: TTL_MS });
     await event();
@@ -197,11 +208,39 @@ const CLIENT: Record<string, Case> = {
     ]);
     expect([await space.get(a), await space.get(b)].map(text)).toEqual(['3', null]);
   }),
+  'Namespace.setr/add': after(async ({ space, a, b }) => {
+    const { sums } = await space.setr([
+      { key: a, add: -1, ifNotNegative: true },
+      { key: b, add: 5 },
+    ]);
+    expect([sums, (await space.getr([a, b])).map(text)]).toEqual([
+      [0, 7],
+      ['0', '7'],
+    ]);
+  }),
+  'Namespace.setr/check': async ({ space, root, a, b, event }) => {
+    const { version } = (await root.space.get(a))!;
+    await event();
+    await space.setr([
+      { key: a, check: true, ifVersion: version },
+      { key: b, value: '3' },
+    ]);
+    const [checked, written] = await space.getr([a, b]);
+    expect([checked?.version, text(written)]).toEqual([version, '3']);
+  },
+  'Namespace.setr/keepTtl': keepsTtl((space, key) =>
+    space.setr([{ key, value: '3', keepTtl: true }]),
+  ),
   'Namespace.getr': after(async ({ space, a, b }) => {
     expect((await space.getr([a, b])).map(text)).toEqual(['1', '2']);
   }),
   'Namespace.update': after(async ({ space, a }) => {
     expect(text(await space.update(a, (old) => `${old}0`))).toBe('10');
+  }),
+  'Namespace.update/several': after(async ({ space, own, a, b }) => {
+    const keys = [a, b, `${own}/absent`];
+    await space.update(keys, ([one, two]) => [`${one}${two}`, undefined, undefined]);
+    expect((await space.getr(keys)).map(text)).toEqual(['12', '2', null]);
   }),
   'Namespace.expire': after(async ({ space, a }) => {
     expect([await space.expire(a, TTL_MS), (await space.ttl(a))! > 0]).toEqual([true, true]);

@@ -47,7 +47,7 @@ test('every public operation has a row, and every row has a case', () => {
   ]);
   const missing = publicMethods(source('client/index.ts'), source('tsconfig.json'))
     .map(({ owner, name }) => (owner === null ? name : `${owner}.${name}`))
-    .filter((name) => !covered.has(name) && !/\.(json|text)$/.test(name));
+    .filter((name) => !covered.has(name) && !/\.(json|text|bytes)$/.test(name));
   const ofEtcd = ETCD_METHODS.filter(({ needsStore }) => needsStore)
     .map(({ path }) => path.replace(/.*\//, 'etcd.'))
     .filter((name) => !covered.has(name));

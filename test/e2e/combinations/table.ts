@@ -51,6 +51,8 @@ Namespace.set                   p     denied  denied  ok      ok      ok      ok
 Namespace.set                   hoc   denied  denied  ok      ok      ok      ok      gone      other
 Namespace.set/ifVersion         p     denied  denied  ok      ok      ok      ok      ok        other
 Namespace.set/ifVersion         ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.set/keepTtl           p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.set/keepTtl           ho    denied  denied  ok      ok      ok      ok      gone      other
 Namespace.set/under             pho   denied  denied  ok      ok      ok      ok      gone      other
 Namespace.delete                p     denied  denied  ok      ok      ok      ok      ok        other
 Namespace.delete                hoc   denied  denied  ok      ok      ok      ok      gone      other
@@ -58,6 +60,12 @@ Namespace.add                   p     denied  denied  ok      ok      ok      ok
 Namespace.add                   ho    denied  denied  ok      ok      ok      ok      gone      other
 Namespace.setr                  p     denied  denied  ok      ok      ok      ok      ok        other
 Namespace.setr                  ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.setr/add              p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.setr/add              ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.setr/check            p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.setr/check            ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.setr/keepTtl          p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.setr/keepTtl          ho    denied  denied  ok      ok      ok      ok      gone      other
 Namespace.getr                  p     denied  denied  ok      ok      ok      ok      ok        other
 Namespace.getr                  h     denied  denied  ok      ok      ok      ok      gone      other
 Namespace.getr                  o     denied  denied  ok      ok      ok      ok      gone      other
@@ -88,6 +96,9 @@ Namespace.withLock              pho   denied  denied  ok      ok      ok      ok
 Namespace.update                p     denied  denied  ok      ok      ok      ok      ok        other
 Namespace.update                ho    denied  denied  ok      ok      ok      ok      gone      other
 Namespace.update                c     none    none    none    none    none    none    none      none
+Namespace.update/several        p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.update/several        ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.update/several        c     none    none    none    none    none    none    none      none
 Namespace.expire                p     denied  denied  ok      ok      ok      ok      ok        other
 Namespace.expire                ho    denied  denied  ok      ok      ok      ok      gone      other
 Namespace.expire                c     none    none    none    none    none    none    none      none

@@ -20,12 +20,14 @@ import { opened, ownerOf } from '../embedded/support.js';
 import { bytes, EtcdClient } from '../etcd/support.js';
 import {
   afterTest,
+  clientOf,
   OwnCluster,
   readyz,
   temporaryDirectory,
   THROUGH_FAULTS_MS,
 } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
+import { NewSteps } from './steps.js';
 
 jest.setTimeout(480_000);
 
@@ -224,6 +226,7 @@ test('a cluster under load is upgraded, goes back, is upgraded again and finaliz
   const client = await formerClientOf(cluster);
   const load = new Load();
   const lock = await load.start(client);
+  const steps = await NewSteps.start(cluster, await clientOf(cluster, THROUGH_FAULTS_MS), client);
   let etcdWrites = 0;
   const roll = async (daemons: readonly Daemon[], build: string): Promise<void> => {
     for (const daemon of daemons) {
@@ -240,7 +243,10 @@ test('a cluster under load is upgraded, goes back, is upgraded again and finaliz
   const upgrade = async () => (await cluster.status()).upgrade;
   expect(await site.run('upgrade', 'finalize')).toContain('nothing changes');
 
-  await roll(servers, OWN);
+  for (const [at, server] of servers.entries()) {
+    await steps.areRefused(servers.slice(at).map(({ listen }) => listen));
+    await roll([server], OWN);
+  }
   expect(await site.run('members', '-o', 'wide')).toMatch(new RegExp(`BUILD\n(.* ${OWN}\n){3}`));
   expect(await site.run('status')).toContain(
     `${FORMER} and ${OWN}, protocol version 1; the processes run different kvs versions`,
@@ -262,8 +268,10 @@ test('a cluster under load is upgraded, goes back, is upgraded again and finaliz
     newest_protocol: 2,
     processes: Array.from({ length: 4 }, () => ({ build: OWN })),
   });
+  await steps.areRefused([]);
   expect(await site.run('upgrade', 'finalize')).toContain('protocol version 2 is active');
   expect(await upgrade()).toMatchObject({ state: 'current', protocol: 2, builds: [OWN] });
+  await steps.work();
   await load.continues();
 
   for (const daemon of [servers[0]!, leader]) {
