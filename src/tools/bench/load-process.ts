@@ -4,9 +4,11 @@ import process from 'node:process';
 import { type Mix, RequestKind } from '../../cli/workload/mix.js';
 import { run } from '../../cli/workload/run.js';
 import { type WorkloadStore, Workload } from '../../cli/workload/workload.js';
+import type { Namespace } from '../../client/index.js';
 import { serveTasks } from '../harness/client-process.js';
 import { cpuMs, type Report } from './figures.js';
 import { type BenchOptions, connectWith } from './library.js';
+import { Shop } from './shop.js';
 import type { Side, Turn } from './system.js';
 import { valkeyStore } from './valkey-client/store.js';
 
@@ -63,18 +65,21 @@ async function load(target: Target, turn: Turn, index: number): Promise<Report> 
     serverCpuMs += sign * cpuMs(target.servers);
   };
   const own = await storesOf(target, Math.ceil(clients / processes));
+  const shop = turn.buysWith && (await Shop.open(own[0] as Namespace, turn));
   let [errors, firstError] = [0, ''];
   const onFailure = (error: unknown): void => {
     errors += 1;
     firstError ||= String(error);
   };
-  const { seconds, reads, writes } = await run(own, workload, {
+  const { seconds, reads, writes } = await run(own, shop ?? workload, {
     concurrency: Math.ceil(inFlight / processes),
     warmMs: turn.leadSeconds * 1000,
     forMs: turn.seconds * 1000,
     onEdge,
     onFailure,
   });
+  // A failed checkout may have taken effect. It fails the run by itself.
+  if (errors === 0) await shop?.verify();
   const latencies = [...reads.toCounts(), ...writes.toCounts()];
   return { seconds, latencies, errors, firstError, clientCpuMs, serverCpuMs };
 }

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
+	stm "go.etcd.io/etcd/clientv3/concurrency"
 )
 
 const (
@@ -33,10 +34,13 @@ const (
 	values     = 256
 	tickMs     = 10
 	waitMs     = 1000
+	// As in shop.ts.
+	stock = 1000000000
+	price = 3
 )
 
 var (
-	work        = flag.String("work", "put", "put, get, scan, txn (puts in a transaction), setwait (Redis); without a report: load (every key once), overwrite (as many random keys, then a compaction), clear")
+	work        = flag.String("work", "put", "put, get, scan, txn (puts in a transaction), checkout (with the STM), setwait (Redis); without a report: load (every key once), overwrite (as many random keys, then a compaction), clear")
 	endpoints   = flag.String("endpoints", "127.0.0.1:2379", "HOST:PORT, separated by commas")
 	concurrency = flag.Int("concurrency", 64, "operations, or transactions, in flight")
 	connections = flag.Int("connections", 8, "connections; of Redis one for each in flight")
@@ -136,6 +140,8 @@ func etcdOperations(cut []string) []operation {
 				_, err := client.Get(ctx, one[:len(one)-2], clientv3.WithPrefix(), clientv3.WithLimit(100))
 				return err
 			}
+		case "checkout":
+			all[at] = func(random *rand.Rand) error { return checkout(client, random) }
 		case "txn":
 			all[at] = func(random *rand.Rand) error {
 				puts := make([]clientv3.Op, 0, *batch)
@@ -154,6 +160,62 @@ func etcdOperations(cut []string) []operation {
 		}
 	}
 	return all
+}
+
+// The prefix of the keys of checkouts, and the number of acknowledged ones.
+var shop, sold = fmt.Sprintf("shop/%d/", time.Now().UnixNano()), int64(0)
+
+// An absent key counts as 0.
+func numberIn(text string) int64 {
+	number, _ := strconv.ParseInt(text, 10, 64)
+	return number
+}
+
+func checkout(client *clientv3.Client, random *rand.Rand) error {
+	buyer := strconv.Itoa(random.Intn(*keys))
+	items, balance, order := shop+"stock", shop+"balance/"+buyer, fmt.Sprint(shop, "order/", random.Uint64())
+	_, err := stm.NewSTM(client, func(keys stm.STM) error {
+		left := numberIn(keys.Get(items))
+		if left <= 0 {
+			return fmt.Errorf("sold out")
+		}
+		keys.Put(items, fmt.Sprint(left-1))
+		keys.Put(balance, fmt.Sprint(numberIn(keys.Get(balance))-price))
+		keys.Put(order, buyer)
+		return nil
+	}, stm.WithPrefetch(items, balance))
+	if err == nil {
+		atomic.AddInt64(&sold, 1)
+	}
+	return err
+}
+
+// Fails unless the stock, the orders and the balances agree with the acknowledged checkouts.
+func runCheckouts() report {
+	client, ctx := connectEtcd(), context.Background()
+	if _, err := client.Put(ctx, shop+"stock", fmt.Sprint(stock)); err != nil {
+		fail(err)
+	}
+	counts := run(etcdOperations(nil))
+	answer, err := client.Get(ctx, shop, clientv3.WithPrefix())
+	if err != nil {
+		fail(err)
+	}
+	var taken, orders, paid int64
+	for _, one := range answer.Kvs {
+		switch number := numberIn(string(one.Value)); strings.Split(string(one.Key), "/")[2] {
+		case "stock":
+			taken = stock - number
+		case "order":
+			orders++
+		case "balance":
+			paid -= number
+		}
+	}
+	if counts.Errors == 0 && (taken != sold || orders != sold || paid != sold*price) {
+		fail(fmt.Errorf("%d checkouts took %d items, left %d orders, paid %d", sold, taken, orders, paid))
+	}
+	return counts
 }
 
 func connectEtcd() *clientv3.Client {
@@ -308,6 +370,8 @@ func main() {
 		overwrite(cut)
 	case "clear":
 		deleteAndCompact("key")
+	case "checkout":
+		printReport(runCheckouts())
 	case "setwait":
 		printReport(run(redisOperations(cut)))
 	default:

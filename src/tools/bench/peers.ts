@@ -70,6 +70,7 @@ export async function startEtcd({ directory, defer }: Surroundings): Promise<Dis
         const addresses = etcd.members.map((member) => member.address);
         return [await etcdContests(addresses, servers, turn)];
       }
+      if (turn.buysWith !== undefined) return loadPeer('checkout', address, servers, turn);
       if (turn.isUnary !== true)
         return loadPeer(ETCD_WORK.get(kindOf(turn))!, address, servers, turn);
       return [await unary({ system: 'etcd', address, servers, directory }, turn)];

@@ -123,6 +123,19 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
     hasIdleRow: true,
     loads: GROWTH,
   },
+  checkout: {
+    title: 'Checkouts on one hot key',
+    sides: [
+      // With the order of calls, the callers of one client would not contend at the servers.
+      { name: THREE, clientOptions: { callOrder: false } },
+      { name: FOUR, servers: 4, clientOptions: { callOrder: false } },
+      { name: ETCD, peer: 'etcd' },
+    ],
+    loads: [
+      { ...LOADED, name: '`setr` with adds', buysWith: 'steps' },
+      { ...LOADED, name: '`update` of three keys', buysWith: 'update' },
+    ],
+  },
   failover: {
     title: 'A server is killed',
     sides: [{ name: '4 servers', servers: 4, records: 100_000 }],

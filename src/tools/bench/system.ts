@@ -40,6 +40,8 @@ export interface Load {
   readonly isUnary?: boolean;
   /** If set, the callers contend for one lock with this API, and the mix is not used. */
   readonly lock?: 'library' | 'etcd';
+  /** If set, the callers buy from one stock, on etcd always with its STM. `records` are buyers. */
+  readonly buysWith?: 'steps' | 'update';
   /** Names of the sides that get this load. Default: all that serve it. */
   readonly sides?: readonly string[];
   /** Multiplies the time of the warm-up. Default 1. */

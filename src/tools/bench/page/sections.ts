@@ -77,6 +77,13 @@ and is restarted before its reads. The files fit in memory.`,
 /** By the name of the scenario, in the order of the page and of `make bench BENCH=all`. */
 export const SECTIONS: Readonly<Record<string, Section>> = {
   ...LEADING,
+  checkout: {
+    notes: `64 callers with \`callOrder: false\` each take an item from one stock, debit a balance
+and write an order, without hash tags. The totals are checked. In both rows, etcd has the STM of its
+Go client, which prefetches the keys.`,
+    table: ['perSecond', 'p99Ms'],
+    others: ['etcd'],
+  },
   caches: {
     notes: `Sizes, skew and times to live are those of
 [Twitter's cache clusters](https://github.com/twitter/cache-trace) (Yang, Yue and Rashmi, OSDI 2020;
