@@ -99,7 +99,7 @@ export interface CheckStep extends Conditions {
 
 /** One key of a `setr`: a write, an add or a check. */
 export type SetrStep<V = Buffer, More = unknown> =
-  | (Write<V, More> & { readonly add?: undefined; readonly check?: undefined })
+  | (Write<V, More> & Partial<Readonly<Record<'add' | 'check', never>>>)
   | (AddStep & Partial<Readonly<Record<'value' | 'delete' | 'check' | keyof Conditions, never>>>)
   | (CheckStep & Partial<Readonly<Record<'value' | 'delete' | 'add', never>>>);
 

@@ -4,6 +4,7 @@ import type { Result } from '../../core/common/operation.js';
 import { logFor } from '../../core/view/log-layout.js';
 import { keyIn } from '../../core/view/namespace.js';
 import { clock } from '../../runtime/clock.js';
+import type { ErrorCode } from '../../runtime/error-code.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { Timeout } from '../timeout.js';
 import { backOff, hasCode } from './retries.js';
@@ -20,6 +21,8 @@ const UNQUEUED_ATTEMPTS = { one: 2, several: 1 } as const;
 /** With less time left, a queued get could fail as `UNAVAILABLE` before its conflict arrives. */
 const LEAST_QUEUED_MS = 500;
 const TICKETS_IN_MS = 1024;
+/** Ends an attempt that is to be repeated. The function of an update cannot throw this one. */
+const DISTURBED = new Error('another write came between');
 
 /**
  * Writes a key unless it has changed since it was read; null deletes it. Without `ttlMs` an
@@ -66,7 +69,8 @@ export async function readAndWriteAll<T>(
   try {
     return await untilUndisturbed(store, options, 'several', async (read, guarded) => {
       if (read.isQueued) reserved = read.ticket;
-      const found = new Map((await store.getr(keys, read)).map((one) => [one.key, one]));
+      const records = await disturbedBy(store.getr(keys, read), 'CONFLICT');
+      const found = new Map(records.map((one) => [one.key, one]));
       const before = keys.map((key) => found.get(key));
       return attempt(before, (values) => {
         const steps = keys.map((key, at): KeyWrite => {
@@ -92,6 +96,13 @@ function endReservation(store: Store, keys: readonly Key[], ticket: number): voi
   }
 }
 
+/** Replaces the errors with these codes by `DISTURBED`. */
+function disturbedBy<T>(request: Promise<T>, ...codes: readonly ErrorCode[]): Promise<T> {
+  return request.catch((error: unknown) => {
+    throw hasCode(error, ...codes) ? DISTURBED : error;
+  });
+}
+
 async function untilUndisturbed<T>(
   store: Store,
   options: Fenced,
@@ -108,20 +119,17 @@ async function untilUndisturbed<T>(
     const hasTime = timeout.latestMs - clock.now() >= LEAST_QUEUED_MS;
     const isQueued = count > UNQUEUED_ATTEMPTS[keys] && hasTime;
     const own = count === 1 || isQueued ? timeout : timeout.next();
-    let isDisturbed = false;
-    const guarded: Guarded = async (write) => {
-      try {
-        return await write({ ...options, timeout: timeout.next() });
-      } catch (error) {
-        // An expiring lease deletes the key.
-        isDisturbed = hasCode(error, 'CONDITION_NOT_MET', 'LEASE_ENDED');
-        throw error;
-      }
-    };
+    // An expiring lease deletes the key.
+    const guarded: Guarded = (write) =>
+      disturbedBy(
+        write({ ...options, timeout: timeout.next() }),
+        'CONDITION_NOT_MET',
+        'LEASE_ENDED',
+      );
     try {
       return await attempt({ signal, isQueued, ticket, timeout: own }, guarded);
     } catch (error) {
-      if (!isDisturbed) throw error;
+      if (error !== DISTURBED) throw error;
     }
     timeout.progressMs = clock.now();
     // Other updates wait for one that has reserved its keys, so its pauses do not grow.

@@ -85,7 +85,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     4,
     false,
     true,
-    'read the key again and retry with its present version',
+    'read the key again, and retry if the write still applies',
   ),
   [Code.Conflict]: row(
     'CONFLICT',

@@ -4,7 +4,7 @@ import { keysOf, type Operation } from '../common/operation.js';
 import { OperationKind } from '../common/operation-kinds.js';
 import { rangeOfStep, stepsIn } from '../common/ordered.js';
 import type { HostWith } from '../protocol/server-context.js';
-import { PROCEED, type Verdict, wait } from '../protocol/verdict.js';
+import { PROCEED, refuse, type Verdict, wait } from '../protocol/verdict.js';
 import { KeyQueues, type Waiter } from '../transactions/key-queues.js';
 import { mayChange } from '../view/access.js';
 import { TURN_MS } from './update-turns.js';
@@ -13,7 +13,7 @@ import { TURN_MS } from './update-turns.js';
 const MOST_BYTES = 4 * 1024 * 1024;
 /** Memory of a reserved key beside its text. */
 const KEY_BYTES = 128;
-/** Longest wait of a read that reserves nothing, and the time that every read keeps for itself. */
+/** Longest wait of the get of one key, and the time that every read keeps for itself. */
 const SHORT_MS = 2 * TURN_MS;
 const WHY = 'the update is queued behind an older update of one of its keys';
 
@@ -61,7 +61,9 @@ export class UpdateReservations {
     const waitedMs = this.host.now - this.host.parking.sinceMs(request);
     if (waitedMs >= Math.min(timeoutMs - SHORT_MS, reserves ? Infinity : SHORT_MS)) return PROCEED;
     const ahead = this.queues.lastBefore(keys, ticket);
-    return ahead === undefined ? PROCEED : wait(WHY, nameOf(ahead), Code.Conflict);
+    if (ahead === undefined) return PROCEED;
+    // The first read of several keys is repeated with a reservation, which saves a futile write.
+    return isGet || reserves ? wait(WHY, nameOf(ahead), Code.Conflict) : refuse(Code.Conflict, WHY);
   }
 
   /** Call after the waiting reads were retried, which renews their reservations. */

@@ -2,7 +2,6 @@
 import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import type { Operation } from '../../../src/core/common/operation.js';
 import { Right } from '../../../src/core/view/access.js';
 import { type Cluster, threeServers } from '../cluster.js';
 import { two, write } from '../transactions/two-logs.js';
@@ -57,19 +56,24 @@ test('a reservation that is not ended expires, and the waiting ones keep their o
   expect(answered(cluster, requests)).toEqual([true, true, true]);
 });
 
-test.each<[string, (cluster: Cluster) => Operation]>([
-  ['one key', (cluster) => cluster.get('a')],
-  ['several keys', (cluster) => cluster.getr(['c', 'a'])],
-])('the first read of a younger update of %s waits, for at most 500 ms', (_, read) => {
+test('the read of a younger update of one key waits, for at most 500 ms', () => {
   const cluster = threeServers();
   for (let ticket = 2; ticket < 10; ticket += 1) reserve(cluster, ticket);
   const requests = [1, 10].map((ticket) => {
-    return cluster.submit(1, as('', read(cluster), { ticket, timeoutMs: 5000 }));
+    return cluster.submit(1, as('', cluster.get('a'), { ticket, timeoutMs: 5000 }));
   });
   cluster.pass(400);
   expect(answered(cluster, requests)).toEqual([true, false]);
   cluster.pass(200);
   expect(answered(cluster, requests)).toEqual([true, true]);
+});
+
+test('the first read of a younger update of several keys has a conflict', () => {
+  const cluster = two();
+  reserve(cluster, 2, ['b']);
+  cluster.settle();
+  const read = (ticket: number) => as('', cluster.getr(['a', 'b']), { ticket, timeoutMs: 5000 });
+  expect([1, 3].map((one) => cluster.run(1, read(one))?.code)).toEqual([Code.Ok, Code.Conflict]);
 });
 
 test('writes, plain reads and updates of other keys do not wait', () => {

@@ -9,7 +9,7 @@ import { type CallOptions, KvsError, type Namespace } from '../../../src/client/
 import { ALL, codeOf, failureOf, HOUR_MS, type Stage, STRONG, TIMEOUT_MS } from './stage.js';
 
 type Call = (keys: Namespace<string>, options: CallOptions) => Promise<unknown>;
-type Calls = Record<Exclude<keyof Namespace, 'json' | 'text'>, Call>;
+type Calls = Record<Exclude<keyof Namespace, 'json' | 'text' | 'bytes'>, Call>;
 
 /** One call of each method. */
 const CALLS: Calls = {
