@@ -211,7 +211,11 @@ export class HostileRequests {
     const { random } = this;
     const writes = this.some(1, 4, () => this.key('hashed')).map((key): ConditionalWrite => {
       const value = random.chance(0.1) ? null : toDecimal(this.sequence);
-      return { key, value, condition: ConditionKind.None, ifVersion: 0 };
+      const { None, Add, IfNotNegative, Check } = ConditionKind;
+      const condition = random.pick([None, None, None, None, Add, IfNotNegative, Check]);
+      if (condition !== Check) return { key, value, condition, ifVersion: 0 };
+      // A check with a value is malformed, as is an add without one.
+      return { key, value: random.chance(0.1) ? value : null, condition, ifVersion: this.number() };
     });
     const lock = { key: this.key('ordered'), value: null, condition: ConditionKind.IfHeld };
     if (random.chance(0.1)) writes.unshift({ ...lock, ifVersion: this.number() });
@@ -228,9 +232,11 @@ export class HostileRequests {
     switch (kind) {
       case Kind.Get:
       case Kind.ConfirmedGet:
-        return { kind, key: this.anyKey(), isQueued: random.chance(0.2) };
-      case Kind.GetR:
-        return { kind, key: '', reads: { keys: [this.key('hashed'), this.anyKey()], holdMs: 0 } };
+        return { kind, key: this.anyKey(), ...this.ofUpdate() };
+      case Kind.GetR: {
+        const reads = { keys: [this.key('hashed'), this.anyKey()], holdMs: 0 };
+        return { kind, key: '', reads, ...this.ofUpdate() };
+      }
       case Kind.Set:
       case Kind.Delete: {
         const stamp = random.chance(0.5) ? null : { clock: this.number(), isFirm: false };
@@ -273,7 +279,7 @@ export class HostileRequests {
       }
       case Kind.OrderedRead: {
         const key = this.anySpace();
-        return { kind, key, ordered: this.read(key) };
+        return { kind, key, ordered: this.read(key), ...this.ofUpdate() };
       }
       case Kind.OrderedWrite: {
         const isRestore = random.chance(0.15);
@@ -284,6 +290,13 @@ export class HostileRequests {
         return { kind: kindOf(ordered), key, ordered };
       }
     }
+  }
+
+  /** Returns the fields with which the read of an update queues, or ends its reservation. */
+  private ofUpdate(): Partial<Fields> {
+    const { random } = this;
+    if (random.chance(0.6)) return {};
+    return { ticket: this.number(), isQueued: random.chance(0.5), keysOnly: random.chance(0.2) };
   }
 
   private watch(): { range: KeyRange; waitMs: number; previous: boolean } {
