@@ -7,8 +7,8 @@ import type { OrderedRequest, Step } from '../../core/common/ordered.js';
 import { SnapshotStep } from '../../core/common/snapshot.js';
 import type { Coverage } from './coverage.js';
 
-/** The simulated clients that send a kind. Every run has the plain ones. */
-export type Senders = 'plain' | 'causal' | 'ordered' | 'watchers';
+/** The simulated clients that send a kind. Runs with checkouts have no others. */
+export type Senders = 'plain' | 'causal' | 'ordered' | 'watchers' | 'checkouts';
 
 const KINDS = {
   operation: {
@@ -54,8 +54,8 @@ const KINDS = {
     // Only the command `restore` sends it.
     IfMissing: null,
     IfNotNegative: 'plain',
-    Add: null,
-    Check: null,
+    Add: 'checkouts',
+    Check: 'checkouts',
   } satisfies Record<Exclude<keyof typeof ConditionKind, 'None'>, Senders | null>,
   snapshot: {
     Prepare: 'plain',

@@ -59,6 +59,7 @@ function commandOf({ seed, limits }: RunReport, sabotage: string): string {
     ...(limits.slow === true ? ['--slow'] : []),
     ...(limits.hostile === true ? ['--hostile'] : []),
     ...(limits.outdated === true ? ['--outdated'] : []),
+    ...(limits.checkouts === true ? ['--checkouts'] : []),
   ];
   if (flags.length === 0) return `make sim SEED=${seed}`;
   return `node dist/tools/sim/main.js --seed ${seed} ${flags.join(' ')}`;

@@ -27,6 +27,12 @@ import { bucketInPool, bucketOf } from '../../core/view/key-location.js';
 import { BUG, FailedAssertion } from './assertions.js';
 import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-client.js';
 import { BackupClient } from './clients/backup-client.js';
+import {
+  CHECKOUT_FAULTS,
+  CHECKOUT_KINDS,
+  CheckoutClients,
+  forCheckouts,
+} from './clients/checkout-clients.js';
 import { ContextForger } from './clients/context-forger.js';
 import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
 import { forHostileClient, HOSTILE_KINDS, HostileClient } from './clients/hostile-client.js';
@@ -72,7 +78,7 @@ import {
 import { causalStore, isLost } from '../../core/protocol/causal-record.js';
 import { formGroups, pairedKeys } from './clients/grouping-clients.js';
 import { PARTS } from './server-process.js';
-import { GROUP_KINDS } from '../checkers/groups.js';
+import { GROUP_KINDS, MANY_ADDS } from '../checkers/groups.js';
 import { Contention } from './contention.js';
 import { calmTimeoutMs, isUnanswered } from './library/application.js';
 import { LongMove } from './long-move.js';
@@ -112,6 +118,8 @@ const WITH_STOPS = 0.1;
 const WITH_OUTDATED_DISKS = 0.1;
 /** Share of the causal runs in which clocks may be set back, and no causal value expires. */
 const WITH_CLOCKS_SET_BACK = 0.3;
+/** Share of the runs with checkouts that have `CHECKOUT_FAULTS` instead of the usual faults. */
+const WITH_CHECKOUT_FAULTS = 0.3;
 /** An ordered namespace has many records in one bucket, which must be copied in time. */
 const LARGE_PAGE = 1000;
 
@@ -157,6 +165,8 @@ export interface Limits {
   readonly hostile?: boolean;
   /** Runs nothing but `OutdatedDisks`. */
   readonly outdated?: boolean;
+  /** Runs nothing but `CheckoutClients`, under faults. */
+  readonly checkouts?: boolean;
 }
 
 /**
@@ -196,6 +206,7 @@ class Run {
   private readonly owners: (Owner | TagOwner)[] = [];
   private backups: BackupClient | null = null;
   private hostile: HostileClient | null = null;
+  private checkouts: CheckoutClients | null = null;
 
   constructor(
     private readonly seed: number,
@@ -203,7 +214,8 @@ class Run {
     private readonly limits: Limits,
   ) {
     this.random = new Prng(seed);
-    const usual = drawSettings(this.random.fork('settings'));
+    const plain = drawSettings(this.random.fork('settings'));
+    const usual = this.hasCheckouts ? forCheckouts(plain, this.random.fork('shop')) : plain;
     const any = this.hasHostile ? forHostileClient(usual) : usual;
     const paced = limits.slow === true ? withSlowness(any, this.random.fork('slowness')) : any;
     const isPlain = sabotage === HONEST;
@@ -220,7 +232,8 @@ class Run {
     if (loads.chance(0.3)) changeLoads(world, loads);
     const users = this.random.fork('users');
     const hasUsers = sabotage === HONEST ? users.chance(WITH_USERS) : sabotage.users;
-    if (hasUsers === true && !this.hasHostile) world.users = new SimulatedUsers(world, users);
+    const mayHaveUsers = !this.hasHostile && !this.hasCheckouts;
+    if (hasUsers === true && mayHaveUsers) world.users = new SimulatedUsers(world, users);
     const hasGroups = isPlain
       ? clients > 2 && this.random.fork('groups').chance(WITH_GROUPS)
       : sabotage.groups;
@@ -249,7 +262,8 @@ class Run {
     const faults = this.begin();
     const failed = new FailedAssertion(this.world.clock);
     try {
-      if (!this.isOnlyOutdated) {
+      if (this.hasCheckouts) await failed.during(() => this.checkOut(faults));
+      else if (!this.isOnlyOutdated) {
         await failed.during(() => this.live(faults));
         this.judge();
         await this.moveLong();
@@ -257,7 +271,7 @@ class Run {
         this.contend();
         this.stopAll();
       }
-      this.outdateDisks();
+      if (!this.hasCheckouts) this.outdateDisks();
     } catch (error) {
       const what = error instanceof Error ? (error.stack ?? error.message) : String(error);
       this.violations.push({ promise: BUG, what, keys: [] });
@@ -296,7 +310,12 @@ class Run {
     const refusals = this.sabotage === HONEST ? coverage.problems : [];
     for (const what of refusals) this.violations.push({ promise: 'coverage', what, keys: [] });
     if (this.isOnlyOutdated) return coverage.expect(...Object.values(OUTCOMES));
-    coverage.expect(...kindsSentBy((by) => by === 'plain' || (this.limits[by] ?? 0) > 0));
+    if (this.hasCheckouts) {
+      const steps = kindsSentBy((by) => by === 'checkouts');
+      const faults = CHECKOUT_FAULTS.map(({ name }) => `fault ${name}`);
+      return coverage.expect(...steps, ...faults, ...CHECKOUT_KINDS, ...GROUP_KINDS, MANY_ADDS);
+    }
+    coverage.expect(...kindsSentBy((by) => by === 'plain' || Boolean(this.limits[by])));
     const { ordered = 0, watchers = 0 } = this.limits;
     const impossible = [
       ...(ordered + watchers > 0 || this.hasHostile ? LYING_DISK_KINDS : []),
@@ -320,19 +339,30 @@ class Run {
   }
 
   private namespaceOperations(): number {
-    const { causal, briefs } = this;
+    const { causal, briefs, checkouts } = this;
+    if (checkouts !== null) return checkouts.history.calls;
     const brief = briefs.reduce((sum, { operations }) => sum + operations, 0);
     const watched = this.watched.changes;
     return causal.reads + causal.writes.length + brief + watched + (this.ordered?.operations ?? 0);
   }
 
   private begin(): Faults {
-    const { world, settings, random, play } = this;
+    const { world, settings, random, sabotage } = this;
     const starts = random.fork('starts');
     for (const [at, host] of world.hosts.entries()) {
       const joins = at >= settings.servers ? settings.chaosMs / 2 : 0;
       world.clock.after(joins + starts.between(0, 300), () => host.start());
     }
+    if (this.hasCheckouts) this.checkouts = new CheckoutClients(world, random.fork('checkouts'));
+    else this.beginClients();
+    const only = this.limits.faults === undefined ? null : new Set(this.limits.faults);
+    const isAimed = this.hasCheckouts && random.fork('aimed').chance(WITH_CHECKOUT_FAULTS);
+    const kinds = sabotage.faults ?? (isAimed ? CHECKOUT_FAULTS : undefined);
+    return new Faults(world, random.fork('faults'), settings, only, kinds);
+  }
+
+  private beginClients(): void {
+    const { world, settings, random, play } = this;
     for (let index = 0; index < settings.clients; index++) {
       const own = random.fork(`client ${index}`);
       if (index === 2 && play.paired?.length) formGroups(world, this.history, own, play);
@@ -345,8 +375,23 @@ class Run {
     this.beginRangeOwner();
     this.beginBackups();
     this.beginHostile();
-    const only = this.limits.faults === undefined ? null : new Set(this.limits.faults);
-    return new Faults(world, random.fork('faults'), settings, only, this.sabotage.faults);
+  }
+
+  private get hasCheckouts(): boolean {
+    return this.limits.checkouts ?? this.sabotage.checkouts ?? false;
+  }
+
+  /** Leaves out the lasting faults of `live`, which take most of the time of a run. */
+  private async checkOut(faults: Faults): Promise<void> {
+    const { world, settings, violations, recordsOf } = this;
+    const checkouts = this.checkouts!;
+    await world.clock.pass(settings.chaosMs);
+    faults.end();
+    world.leader.setRate(0);
+    world.pageRecords = LARGE_PAGE;
+    await world.clock.passWhile(() => !checkouts.idle, answeredWithinMs(settings) * 2);
+    await this.whileTrue(() => checkReplicas(world.view, recordsOf).length > 0);
+    violations.push(...checkouts.judge(), ...checkReplicas(world.view, recordsOf));
   }
 
   private get hasHostile(): boolean {

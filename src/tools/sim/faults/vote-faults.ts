@@ -6,7 +6,7 @@ const BACK_MS = 50;
 
 /** Cuts the power of the sender or the receiver of the next vote, just after it has arrived. */
 export function crashAtVote(role: 'participant' | 'coordinator'): Injector {
-  return ({ network, clock, hosts, settings }) => {
+  return function crashAfterVote({ network, clock, hosts, settings }) {
     network.onArrival = (kind, from, to) => {
       if (kind !== 'vote' || clock.now >= settings.chaosMs) return;
       network.onArrival = null;

@@ -3,6 +3,7 @@ import { CALL_ORDER } from './call-order.js';
 import { CAUSAL } from './causal.js';
 import { CAUSAL_CLOCKS } from './causal-clocks.js';
 import { CHANGES } from './changes.js';
+import { CHECKOUTS } from './checkouts.js';
 import { CLOCKS } from './clocks.js';
 import { COMMIT } from './commit.js';
 import { ELECTION } from './election.js';
@@ -31,6 +32,7 @@ export const SABOTAGES: readonly Sabotage[] = [
   ...ELECTION,
   ...IDENTITY,
   ...COMMIT,
+  ...CHECKOUTS,
   ...STORAGE,
   ...SPACE,
   ...SHARING,

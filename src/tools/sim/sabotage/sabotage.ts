@@ -46,6 +46,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly stops?: boolean;
   /** True if only `OutdatedDisks` are needed. Other sabotages run without them. */
   readonly outdated?: boolean;
+  /** True if only `CheckoutClients` are needed. Other sabotages run without them. */
+  readonly checkouts?: boolean;
   /** Replaces methods for one run. The returned function restores them. */
   install?(): () => void;
 }
