@@ -30,7 +30,7 @@ import { readWrite, writeWrite } from './transaction-codec.js';
 
 /**
  * Converts `ExchangeRequest` directly between bytes and core types, as
- * declared in `proto/kvs/v1/kv.proto`. Gets, sets, deletes and transactions have fast paths here.
+ * declared in `proto/kvs/v1/kv.proto`. Operations on keys and transactions have fast paths here.
  * Everything else (other kinds, records, contexts, refusals) is left to the generated code.
  */
 
@@ -40,18 +40,21 @@ const Tag = {
   resolvedBelow: 16,
   operations: 26,
   writes: 66,
+  keys: 114,
   context: 130,
   contextEpoch: 24,
 } as const;
 const CONTEXT = 16;
 const IDENTITY = 63;
 const ORDERED = 64;
+const KEYS_ONLY = 66;
 const AFTER = 80;
 const NUMBER_BYTES = 8;
 /** Upper limit for all fields of an operation or result except key and value. */
 const OVERHEAD_BYTES = 128;
 /** Approximate overhead of one write of a transaction. */
 const WRITE_BYTES = 6;
+const NO_KEYS: readonly Key[] = [];
 const EMPTY_VALUE = new Uint8Array(0);
 
 /** Writes the head of a request; `writeOperation` adds to it. */
@@ -73,9 +76,9 @@ export function writeOperation(
   const { ordered } = operation;
   const isHot = ordered === null || isHotRequest(ordered);
   const hasRange = operation.prefix !== '' || operation.end !== '';
-  const hasFlag = operation.keysOnly || operation.isQueued;
+  const hasFlag = operation.isQueued || (operation.reads?.holdMs ?? 0) > 0;
   const isRare = operation.snapshot !== null || hasRange || hasFlag || !isHot;
-  const isPlain = operation.reads === null && operation.stamp === null && !operation.isReverse;
+  const isPlain = operation.stamp === null && !operation.isReverse;
   const hasEnds = writes?.some(({ ttlMs = 0 }) => ttlMs > 0) ?? false;
   if (!isPlain || isRare || hasEnds || !isBrief(operation.context)) {
     const { hops } = operation;
@@ -113,15 +116,25 @@ export function writeOperation(
   out.number(88, bucketEpoch);
   out.number(96, Math.ceil(timeoutMs));
   out.number(104, operation.hops);
+  for (const one of operation.reads?.keys ?? NO_KEYS) {
+    out.reserve(OVERHEAD_BYTES + identity.length + one.length);
+    // `binary` omits an empty key, which the server must refuse.
+    if (one === '') out.message(Tag.keys, EMPTY_VALUE);
+    else out.binary(Tag.keys, one);
+  }
   if (operation.context !== null) {
     const inner = out.beginShort(CONTEXT);
     out.number(Tag.contextEpoch, operation.context.epoch);
     out.endShort(inner);
   }
   if (operation.ttlMs !== 0) out.farNumber(17, operation.ttlMs);
-  if (operation.ticket !== 0) out.farNumber(24, operation.ticket);
   if (identity !== '') out.farAscii(IDENTITY, identity);
   if (ordered !== null) writeOrdered(out, ORDERED, ordered);
+  if (operation.keysOnly || operation.ticket > 0) {
+    out.reserve(OVERHEAD_BYTES);
+    out.farNumber(KEYS_ONLY, Number(operation.keysOnly));
+    out.farNumber(24, operation.ticket);
+  }
   out.end(start, guess);
 }
 
@@ -140,6 +153,7 @@ const MOST = {
   epoch: RANGES.Context.epoch.most,
   ttlMs: RANGES.Operation.ttlMs.most,
   writes: RANGES.Operation.writes.most,
+  keys: RANGES.Operation.keys.most,
   after: RANGES.Operation.after.most,
   identity: RANGES.Operation.identity.most,
   operations: RANGES.ExchangeRequest.operations.most,
@@ -242,6 +256,8 @@ function readOperation(
   let hops = 0;
   let ttlMs = 0;
   let ticket = 0;
+  let keys: Key[] | null = null;
+  let keysOnly = false;
   let named = '';
   let context: Context | null = null;
   let ordered: OrderedRequest | null = null;
@@ -307,6 +323,12 @@ function readOperation(
       case 152:
         firstEpoch = input.varint();
         break;
+      case Tag.keys:
+        isPlain = (keys ??= []).push(input.binary()) <= MOST.keys;
+        break;
+      case 8 * KEYS_ONLY:
+        keysOnly = input.varint() !== 0;
+        break;
       case 192:
         ticket = input.varint();
         break;
@@ -341,10 +363,12 @@ function readOperation(
     named.length <= MOST.identity;
   const isOfThese =
     ordered !== null
-      ? kind === OperationKind.OrderedRead && writes === null
-      : writes === null
-        ? isKind(kind) && TRAITS[kind].target === 'key'
-        : kind === OperationKind.SetR;
+      ? kind === OperationKind.OrderedRead && (writes ?? keys) === null
+      : writes !== null
+        ? kind === OperationKind.SetR && keys === null
+        : keys !== null
+          ? kind === OperationKind.GetR
+          : isKind(kind) && TRAITS[kind].target === 'key';
   if (!isPlain || !isInRange || !isOfThese) {
     input.at = start;
     checkNext('Operation', input);
@@ -354,7 +378,7 @@ function readOperation(
   }
   const operation = Operation.draft(
     kind as OperationKind, // Operations with several keys are routed by the first one.
-    writes?.[0]?.key ?? key,
+    writes?.[0]?.key ?? keys?.[0] ?? key,
   );
   operation.value = takes(operation.kind, Part.Value) ? value : null;
   operation.condition = conditionOf(condition);
@@ -373,6 +397,8 @@ function readOperation(
   operation.context = context;
   operation.ttlMs = ttlMs;
   operation.ticket = ticket;
+  operation.keysOnly = keysOnly;
+  operation.reads = keys && { keys, holdMs: 0 };
   operation.identity = identity ?? named;
   operation.ordered = ordered;
   take(operation, id);

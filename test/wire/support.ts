@@ -48,15 +48,27 @@ const text = fc.string({ maxLength: 10 });
 const code = fc.constantFrom(...Object.values(Code));
 
 const groupName = fc.string({ minLength: 1, maxLength: 64 });
+const sums = fc.array(fc.oneof(fc.integer({ min: -70, max: 70 }), fc.maxSafeInteger()), {
+  minLength: 1,
+  maxLength: 40,
+});
 const groupMembers = some(
-  fc.record({
-    client,
-    clientSequence: whole,
-    resolvedBelow: whole,
-    home: small,
-    writes: fc.nat(256),
-    deleted: fc.nat(256),
-  }),
+  fc.record(
+    {
+      client,
+      clientSequence: whole,
+      resolvedBelow: whole,
+      home: small,
+      writes: fc.nat(256),
+      deleted: fc.nat(256),
+      sums,
+      checked: fc.array(
+        binary.filter((key) => key !== ''),
+        { minLength: 1 },
+      ),
+    },
+    { requiredKeys: ['client', 'clientSequence', 'resolvedBelow', 'home', 'writes', 'deleted'] },
+  ),
 );
 
 const body = fc.record(
@@ -67,6 +79,7 @@ const body = fc.record(
     commit: fc.boolean(),
     detail: text,
     group: fc.record({ name: groupName, members: groupMembers, versions: some(whole) }),
+    sums,
   },
   { requiredKeys: ['coordinatorBucket', 'participants', 'writes', 'commit', 'detail'] },
 );
@@ -115,6 +128,7 @@ const result = fc.record(
     revision: whole,
     deleted: fc.integer({ min: 1 }),
     sum: fc.maxSafeInteger().filter((sum) => sum !== 0),
+    sums,
     found: fc.boolean(),
     committed: fc.boolean(),
     participants: few,
@@ -539,7 +553,13 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     version: whole,
     prepared: some(fc.nat(511)),
     deleted: some(fc.nat(256)),
-    refusals: some(fc.record({ member: fc.nat(511), code, detail: text })),
+    refusals: some(
+      fc.record(
+        { member: fc.nat(511), code, detail: text, key: groupName },
+        { requiredKeys: ['member', 'code', 'detail'] },
+      ),
+    ),
+    sums,
   }),
   decide: of('decide', { ...transaction, versions: some(whole) }),
   decideAck: of('decideAck', transaction),
@@ -636,12 +656,15 @@ const several = fc
       timeoutMs: 5,
     });
   });
-const reads = fc.tuple(fc.array(binary, { minLength: 1 }), small).map(([keys, holdMs]) => {
-  const key = keys[0] ?? '';
-  const { GetR } = OperationKind;
-  const set = { keys, holdMs };
-  return Operation.of({ kind: GetR, key, timeoutMs: 5, reads: set });
-});
+const ofUpdate = fc.record({ ticket: whole, keysOnly: flag, isQueued: flag }, { requiredKeys: [] });
+const reads = fc
+  .tuple(fc.array(binary, { minLength: 1 }), fc.oneof(fc.constant(0), small), ofUpdate)
+  .map(([keys, holdMs, more]) => {
+    const key = keys[0] ?? '';
+    const { GetR } = OperationKind;
+    const set = { keys, holdMs };
+    return Operation.of({ kind: GetR, key, timeoutMs: 5, reads: set, ...more });
+  });
 
 const causalWrite = fc.tuple(single, context, writeStamp).map(([one, said, made]) => {
   return stamped({ ...one, context: said }, made);
@@ -688,6 +711,7 @@ export const answer = fc
       log: small,
       ballot: whole,
       deletes: whole,
+      sums: fc.oneof(fc.constant([]), sums),
       passed: fc.oneof(fc.constant(''), fc.constant('\xff{k}\0')),
     }),
   )
