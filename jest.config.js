@@ -13,7 +13,7 @@ delete process.env.KVS_URL;
 
 /** The tier of a test follows from its path. The Makefile sets SUITE; the default is `all`. */
 const SUITES = {
-  short: ['test/!(*.long|*.soak).test.ts', 'test/!(e2e)/**/!(*.long|*.soak).test.ts'],
+  short: ['test/!(*.slow|*.long|*.soak).test.ts', 'test/!(e2e)/**/!(*.slow|*.long|*.soak).test.ts'],
   landing: ['test/**/!(*.long|*.soak).test.ts', 'test/@(core|storage)/**/*.long.test.ts'],
   soak: ['test/*.long.test.ts', 'test/!(core|storage)/**/*.long.test.ts', 'test/**/*.soak.test.ts'],
   all: ['test/**/!(*.soak).test.ts'],

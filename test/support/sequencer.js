@@ -9,7 +9,7 @@ export default class Sequencer {
   sort(tests) {
     const ranked = tests.map((test) => {
       const text = readFileSync(test.path, 'utf8');
-      const isSlow = /\/(?:e2e|smoke)\/|\.long\./.test(test.path);
+      const isSlow = /\/(?:e2e|smoke)\/|\.(?:slow|long)\./.test(test.path);
       const rank = text.includes('sharedCluster(') ? 0 : isSlow ? 1 : 2;
       return { test, rank: text.includes('describeInSandbox(') ? 3 : rank, size: text.length };
     });

@@ -1,10 +1,9 @@
 import { expect, test } from '@jest/globals';
 
-import { keyIn } from '../../../src/core/view/namespace.js';
 import { unmetVersion } from '../../../src/core/view/unmet-condition.js';
 
 test.each([
-  ['in a namespace', keyIn(3, 'a'), '"a"'],
+  ['that is text', 'a', '"a"'],
   ['with a line end', 'a\n%', '"a\\n%"'],
   ['that is not UTF-8', '\xfe\x00', '0xfe00'],
   ['of 4 KiB', `${'a'.repeat(4095)}z`, `"${'a'.repeat(60)}…${'a'.repeat(59)}z"`],
