@@ -15,6 +15,7 @@ import {
 } from '../protocol/entry.js';
 import type { LogHostWith } from '../replication/replication-context.js';
 import type { BucketId, Key, Version } from '../common/ids.js';
+import { Judgement, type Locked, named, withChecked } from './judgement.js';
 import { KeyLocks } from './key-locks.js';
 import type {
   Decide,
@@ -27,13 +28,10 @@ import { logOf } from '../view/log-layout.js';
 import { isNamed, namespaceNumbered, namespaceOf } from '../view/namespace.js';
 import {
   type ConditionalWrite,
-  isAdd,
   isAddOrCheck,
-  isCheck,
   NO_SUMS,
   type Refusal,
   STEPS_PROTOCOL,
-  type StoredRecord,
   withoutChecks,
 } from '../common/operation.js';
 import { protocolOf } from '../view/view.js';
@@ -52,33 +50,16 @@ import { MANY_ROWS } from '../protocol/fetches.js';
  */
 interface Claim {
   readonly locked: readonly Locked[];
-  /** By the index of a member with adds or checks: what the log stores for it. */
-  readonly stored: ReadonlyMap<number, readonly EntryWrite[]> | undefined;
+  readonly stored: Judgement['stored'];
   /** Lower bound of the version that these writes get if they commit. */
   readonly version: Version;
 }
-
-type Locked = Pick<EntryWrite, 'key'>;
 
 /**
  * Why a transaction cannot commit; null if it can; 'wait' if this is not known yet; 'leave' if it
  * depends on the outcome of an earlier member of its group.
  */
 type Objection = Refusal | null | 'wait' | 'leave';
-
-/**
- * This log's verdict on each transaction of a vote request. `writes` holds the writes of the
- * accepted transactions only.
- */
-interface Judgement {
-  readonly members: GroupMember[];
-  readonly writes: EntryWrite[];
-  readonly refusals: MemberRefusal[];
-  /** See `Claim`. */
-  stored?: Map<number, readonly EntryWrite[]>;
-  /** See `Counters`. */
-  counters?: Map<Key, StoredRecord>;
-}
 
 /**
  * A group of transactions that this log has prepared, by logging an Intent entry with their writes.
@@ -243,6 +224,7 @@ export class Participant {
   private judgeMembers(place: WaitingVote, isOurs: boolean): Judgement | null {
     const { request } = place;
     const { mayWait } = request;
+    const { records, replaced } = this.serving;
     const parts = byMember(request.members, request.writes);
     const early = parts.map((own, at) =>
       this.earlyObjection(request, request.members[at]!, own, isOurs),
@@ -250,7 +232,7 @@ export class Participant {
     if (mayWait && early.includes('wait')) return null;
     const isOpen = parts.some((own, at) => own.length > 0 && early[at] === null);
     if (isOpen && this.mustWait(place)) return null;
-    const found: Judgement = { members: [], writes: [], refusals: [] };
+    const found = new Judgement();
     for (const [at, own] of parts.entries()) {
       found.members.push(named(request.members[at]!));
       if (own.length === 0) continue;
@@ -260,7 +242,7 @@ export class Participant {
         // In the coordinator's own log, the old records are normally read only at the decision.
         // But if the group holds unrelated transactions (`mayWait` is false), that happens now, so
         // that a damaged record delays only its own transaction.
-        if (no === null) this.accept(own, found, isOurs && mayWait);
+        if (no === null) found.accept(own, records, isOurs && mayWait);
         else if (typeof no !== 'string') found.refusals.push({ member: at, ...no });
       } catch (error) {
         if (mayWait) {
@@ -274,37 +256,8 @@ export class Participant {
     }
     // If the old values that the entry must carry for watchers are too large together, no
     // transaction is prepared. The coordinator then retries them in new groups.
-    const fits = parts.length === 1 || this.serving.replaced.excessOf(found.writes) === '';
-    return fits ? found : { members: [], writes: [], refusals: found.refusals };
-  }
-
-  /**
-   * Adds the steps of the last member to the judgement. `defers`: plain writes get their stored
-   * form at the decision. If this throws DamagedBucket, nothing is added.
-   */
-  private accept(steps: readonly ConditionalWrite[], found: Judgement, defers: boolean): void {
-    const { records } = this.serving;
-    const isPlain = !steps.some(isAddOrCheck);
-    const changes = withoutChecks(steps);
-    const deleted = records.deletedBy(changes);
-    const stored = defers && isPlain ? changes : records.stored(changes, found.counters);
-    for (const write of stored) found.writes.push(write);
-    const at = found.members.length - 1;
-    const member = named(found.members[at]!, stored.length, deleted);
-    found.members[at] = member;
-    if (isPlain) return;
-    const sums = records.sumsIn(changes, stored);
-    const checked = steps.filter(isCheck).map(({ key }) => key);
-    found.members[at] = {
-      ...member,
-      ...(sums && { sums }),
-      ...(checked.length > 0 && { checked }),
-    };
-    (found.stored ??= new Map()).set(at, stored);
-    for (const [place, { key, value }] of stored.entries()) {
-      if (!isAdd(changes[place]!)) continue;
-      (found.counters ??= new Map()).set(key, { key, value: value!, version: 0 });
-    }
+    const fits = parts.length === 1 || replaced.excessOf(found.writes) === '';
+    return fits ? found : new Judgement(found.refusals);
   }
 
   claimedBy(group: string, member: number): readonly EntryWrite[] | undefined {
@@ -663,20 +616,6 @@ function writesOf(intent: Entry): readonly EntryWrite[] {
 
 function lockedBy(intent: Entry): readonly Locked[] {
   return withChecked(writesOf(intent), membersOf(intent));
-}
-
-function withChecked(
-  writes: readonly EntryWrite[],
-  members: readonly GroupMember[],
-): readonly Locked[] {
-  if (!members.some(hasAddsOrChecks)) return writes;
-  return [...writes, ...members.flatMap(({ checked = [] }) => checked.map((key) => ({ key })))];
-}
-
-/** Returns a member without its sums and its checked keys. */
-function named(member: GroupMember, writes = 0, deleted = 0): GroupMember {
-  const { client, clientSequence, resolvedBelow, home } = member;
-  return { client, clientSequence, resolvedBelow, home, writes, deleted };
 }
 
 function conflict(detail: string): Refusal {
