@@ -121,7 +121,8 @@ const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
     );
 });
 
-const result = fc.record(
+/** A new field must be added here, so that every codec of results is tested with it. */
+export const result = fc.record(
   {
     version: whole,
     previous: whole,
@@ -134,7 +135,7 @@ const result = fc.record(
     participants: few,
     bucket: small,
     fingerprint: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
-  },
+  } satisfies Record<keyof message.DedupResult, unknown>,
   {
     requiredKeys: [
       'version',

@@ -311,6 +311,9 @@ function readMeta(input: ByteReader): ReplicaMeta {
   };
 }
 
+/** The optional fields of a result. `Sums` includes the numbers, and needs directory format 21. */
+const More = { None: 0, Numbers: 1, Sums: 2 } as const;
+
 function writeDedupRow(out: ByteWriter, row: DedupRow): void {
   out.binary(row.client);
   out.number(row.floor);
@@ -324,10 +327,12 @@ function writeDedupRow(out: ByteWriter, row: DedupRow): void {
     out.boolean(result.committed);
     out.u32(result.participants);
     out.u32(result.bucket);
-    const { fingerprint = 0, deleted = 0, sum = 0 } = result;
-    const hasOptional = fingerprint !== 0 || deleted !== 0 || sum !== 0;
-    out.boolean(hasOptional);
-    if (hasOptional) for (const number of [fingerprint, deleted, sum]) out.number(number);
+    const { fingerprint = 0, deleted = 0, sum = 0, sums } = result;
+    const hasNumbers = fingerprint !== 0 || deleted !== 0 || sum !== 0;
+    const more = sums !== undefined ? More.Sums : hasNumbers ? More.Numbers : More.None;
+    out.u8(more);
+    if (more !== More.None) for (const number of [fingerprint, deleted, sum]) out.number(number);
+    if (sums !== undefined) out.list(sums, (one) => out.number(one));
   });
 }
 
@@ -345,6 +350,9 @@ function readResult(input: ByteReader): readonly [number, DedupResult] {
   const [revision, found, committed] = [input.number(), input.boolean(), input.boolean()];
   const [participants, bucket] = [input.u32(), input.u32()];
   const result = { version, previous, revision, found, committed, participants, bucket };
-  if (!input.boolean()) return [clientSequence, result];
-  return [clientSequence, withOptional(result, input.number(), input.number(), input.number())];
+  const more = input.u8();
+  if (more === More.None) return [clientSequence, result];
+  const [fingerprint, deleted, sum] = [input.number(), input.number(), input.number()];
+  const sums = more === More.Sums ? input.list(() => input.number()) : undefined;
+  return [clientSequence, withOptional(result, fingerprint, deleted, sum, sums)];
 }

@@ -13,7 +13,7 @@ import {
   readRecord,
   writeRecord,
 } from '../../../src/storage/codec/record-codec.js';
-import { delta, view } from '../../wire/support.js';
+import { delta, result, view } from '../../wire/support.js';
 import { logged } from '../support.js';
 import * as fc from '../../support/properties.js';
 import { sweep } from '../../support/suite.js';
@@ -64,32 +64,6 @@ const entry = fc
       transaction: rest[2],
     }),
   );
-
-const result = fc.record(
-  {
-    version: count,
-    previous: count,
-    revision: count,
-    deleted: fc.integer({ min: 1 }),
-    sum: fc.maxSafeInteger().filter((sum) => sum !== 0),
-    found: fc.boolean(),
-    committed: fc.boolean(),
-    participants: fc.nat(256),
-    bucket: fc.nat(2 ** 16 - 1),
-    fingerprint: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
-  },
-  {
-    requiredKeys: [
-      'version',
-      'previous',
-      'revision',
-      'found',
-      'committed',
-      'participants',
-      'bucket',
-    ],
-  },
-);
 
 const vector = fc
   .uniqueArray(fc.tuple(small, count), { selector: ([server]) => server, maxLength: 3 })
