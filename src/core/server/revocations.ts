@@ -91,8 +91,8 @@ export class Revocations {
   }
 }
 
-function hasValues({ value, ordered }: Result): boolean {
-  return value !== null || ordered !== null;
+function hasValues({ value, ordered, sums }: Result): boolean {
+  return value !== null || ordered !== null || sums.length > 0;
 }
 
 function unknownAfter({ detail, epoch, server }: Result): Result {
@@ -102,7 +102,8 @@ function unknownAfter({ detail, epoch, server }: Result): Result {
 
 /** Removes from the answer to a write, such as a clear, the keys that its user may not read. */
 function withoutNames(operation: Operation, result: Result, users: Users): Result {
-  if (!isWrite(operation)) return result;
+  // The key of a refusal is one that the user has sent.
+  if (!isWrite(operation) || result.code !== Code.Ok) return result;
   const records = result.records.filter(({ key }) => mayRead(users, operation.identity, key));
   return Object.assign(refused(result.code, ''), result, { records });
 }

@@ -217,6 +217,20 @@ test('a check needs the permission to read, and an add also that to write', () =
   expect(codes).toEqual([Ok, NotAllowed, NotAllowed, NotAllowed, Ok]);
 });
 
+test('a user learns the key of a refusal, and no sum after losing the permission to read', () => {
+  const cluster = start();
+  const writeOnly = [{ namespace: 0, prefix: '', right: Right.Write }];
+  setUsers(cluster, { ann: both(0, ''), bob: writeOnly });
+  const unmet = cluster.setr([write('a'), write('b', ConditionKind.IfVersion, 9)]);
+  expect(refusalOf(cluster.run(1, as('bob', unmet)))).toEqual([Code.ConditionNotMet, 'b']);
+  cluster.lost = ({ message }) => message.type === 'prepareAck';
+  const request = cluster.submit(1, as('ann', cluster.setr([add('a', 7)])));
+  setUsers(cluster, { ann: writeOnly });
+  cluster.lost = () => false;
+  cluster.pass(2000);
+  expect(cluster.results.get(request)).toMatchObject({ code: Code.OutcomeUnknown, sums: [] });
+});
+
 test.each<[string, ConditionalWrite[]]>([
   ['only checks', [check('a', 0)]],
   ['a check with a value', [write('a'), write('b', ConditionKind.Check)]],
