@@ -9,7 +9,7 @@ import { KvsError } from '../runtime/kvs-error.js';
 import { asBuffer, fromBinary } from '../wire/binary.js';
 import type { Bytes } from './api/calls.js';
 import type { Range } from './api/entries.js';
-import type { SetrStep } from './api/namespace.js';
+import type { AddStep, SetrStep } from './api/namespace.js';
 import {
   check,
   isAscii,
@@ -60,10 +60,21 @@ export class HandleFormat {
 
   /** Converts the checked step of a `setr` that has the index `at`. */
   step(step: SetrStep<unknown>, at: number): KeyWrite {
-    const key = this.key(step.key);
-    if (step.add !== undefined) return { ...step, key, value: null, ttlMs: step.ttlIfNewMs };
-    const value = step.value === undefined ? null : this.encode(step.value, `writes[${at}].value`);
-    return { ...step, key, value };
+    // The fields are read by name, because a spread would miss the getters of a class.
+    const given: Partial<KeyWrite & Pick<AddStep, 'ttlIfNewMs'>> = step as object;
+    const { add, check, ifAbsent, ifVersion, ifNotNegative, keepTtl, lease, value } = given;
+    return {
+      key: this.key(step.key),
+      value: value === undefined ? null : this.encode(value, `writes[${at}].value`),
+      ttlMs: given.ttlMs ?? given.ttlIfNewMs,
+      add,
+      check,
+      ifAbsent,
+      ifNotNegative,
+      keepTtl,
+      ...(ifVersion !== undefined && { ifVersion }),
+      ...(lease !== undefined && { lease }),
+    };
   }
 
   range({ key, prefix, start = '', end = '' }: Range): KeyRange {

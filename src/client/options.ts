@@ -127,9 +127,9 @@ const steps = listOf((value) => {
   const isCheck = isRecord(value) && 'check' in value;
   const problem = isCheck ? checkStep(value) : write(value);
   if (problem !== null) return problem;
-  const { value: written, delete: deletes = false, ...given } = value as SetrStep;
+  const { value: written, delete: deletes = false, check, ifAbsent, ifVersion } = value as SetrStep;
   if (isCheck) {
-    if (given.check === true && (given.ifAbsent === true || 'ifVersion' in given)) return null;
+    if (check === true && (ifAbsent === true || ifVersion !== undefined)) return null;
     const accepted = '`check: true` with `ifVersion` or `ifAbsent: true`';
     return { path: '', is: 'checks nothing', accepted };
   }

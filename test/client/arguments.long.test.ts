@@ -24,7 +24,7 @@ const methods = publicMethods(at('client/index.ts'), at('tsconfig.json'))
   .map((method): [string, Method] => [nameOf(method), method]);
 
 /** Methods that send nothing. */
-const LOCAL = /\.(close|unref|abandon|on|off|namespace|json|text|session)$/;
+const LOCAL = /\.(close|unref|abandon|on|off|namespace|json|text|bytes|session)$/;
 /** Methods that may be listeners, which get the arguments of an event. */
 const LISTENERS = /\.(unref|abandon)$/;
 
@@ -80,10 +80,19 @@ const NO_OBJECT = [null, 'k', 5, true, [], new Map(), Promise.resolve({}), () =>
 /** Objects that need more than the fields that are not optional. */
 const OBJECTS: Readonly<Record<string, object>> = {
   ConnectOptions: { timeoutMs: 1 },
-  'Write<V, unknown>': { key: 'k', value: 'v' },
-  'Write<V, WithLease>': { key: 'k', value: 'v' },
+  'SetrStep<V, unknown>': { key: 'k', value: 'v' },
+  'SetrStep<V, WithLease>': { key: 'k', value: 'v' },
   'Condition<V>': { key: 'k', exists: true },
   'Range | { readonly all: true; }': { prefix: 'k' },
+};
+
+/** The steps of a `setr` that have these fields. */
+const ADD = { key: 'k', add: 1 };
+const STEPS: Readonly<Record<string, object>> = {
+  add: ADD,
+  ttlIfNewMs: ADD,
+  ifNotNegative: ADD,
+  check: { key: 'k', ifAbsent: true },
 };
 
 function samplesOf({ text }: ParameterType): Samples {
@@ -127,7 +136,8 @@ function wrongFor(type: ParameterType, isOptional: boolean): (readonly [string, 
   const right = rightFor(type) as object;
   const within = fields.flatMap((field) =>
     wrongFor(field.type, field.isOptional).map(([path, value]) => {
-      return [`.${field.name}${path}`, { ...right, [field.name]: value }] as const;
+      const others = (type.text.startsWith('SetrStep') && STEPS[field.name]) || right;
+      return [`.${field.name}${path}`, { ...others, [field.name]: value }] as const;
     }),
   );
   return [...itself(NO_OBJECT), ...within, ['.misspelt', { ...right, misspelt: 1 }]];
@@ -217,7 +227,7 @@ function isWithoutKind(options: unknown): boolean {
 }
 
 function lacksOne(path: string, writes: unknown): boolean {
-  const [, field] = /^\[1\]\.(value|delete)$/.exec(path) ?? [];
+  const [, field] = /^\[1\]\.(value|delete|check)$/.exec(path) ?? [];
   return field !== undefined && (writes as Record<string, unknown>[])[1]?.[field] === undefined;
 }
 
@@ -231,12 +241,19 @@ describe('wrong arguments are refused first: see `check` in src/client/arguments
       for (const [path, value] of wrongFor(type, isOptional)) {
         // What is added may be negative.
         if (name === 'amount' && value === -1) continue;
+        if (path === '[1].add' && (value as { add: unknown }[])[1]!.add === -1) continue;
         // Null removes the time to live.
         if (method.name === 'expire' && name === 'ttlMs' && value === null) continue;
+        // A scan takes null as its first cursor.
+        if (path === '.cursor' && (value as { cursor: unknown }).cursor === null) continue;
+        // Anything but an array is the key of the other form of `update`.
+        if (method.name === 'update' && index === 0 && path === '') {
+          if (Array.isArray(value) === (name === 'key')) continue;
+        }
         // These types include undefined, and text is the URL in the other form of `connect`.
         if (value === undefined && (name === 'url' || method.name === 'scan')) continue;
         if (method.name === 'connect' && index === 0 && value === 'k') continue;
-        // A write has a value or `delete`, which a test below checks.
+        // A step has a value, `delete` or `check`, which a test below checks.
         if (method.name === 'setr' && lacksOne(path, value)) continue;
         // Without the options, the kind is not checked.
         if (method.name === 'namespace' && name === 'options' && isWithoutKind(value)) continue;

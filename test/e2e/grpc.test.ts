@@ -222,6 +222,32 @@ describe.each(['default', 'hashed', 'ordered'])('strong namespace %s', (name) =>
     expect(await stub.call('Expire', { key, ttlMs: HOUR_MS })).toEqual({ found: false });
   });
 
+  test('steps add and check once, and a refusal has the key of its step', async () => {
+    const stub = new Stub(name);
+    const [stock, closed, order] = ['s/stock', 's/closed', 's/order'].map(bytes);
+    await stub.set('s/stock', '1');
+    const steps = [
+      { key: closed, check: true, condition: 1 },
+      { key: order, value: order, keepTtl: true },
+      { key: stock, add: -1, condition: 6 },
+    ];
+    const once = { steps, client: randomBytes(16), clientSequence: 1 };
+    for (const _ of [1, 2]) expect(await stub.call('SetR', once)).toMatchObject({ sums: [0] });
+    const { metadata } = await stub.call('SetR', { steps }).then(
+      () => Promise.reject(new Error('the stock became negative')),
+      (error: ServiceError) => error,
+    );
+    expect(metadata.getMap()).toMatchObject({
+      'kvs-code': 'CONDITION_NOT_MET',
+      'kvs-key-bin': stock,
+    });
+    const wrong = [{}, { check: true }, { add: 1, condition: 1 }, { delete: true, keepTtl: true }];
+    for (const step of wrong) {
+      const both = [steps[1], { key: stock, ...step }];
+      expect(await outcomeOf(stub.call('SetR', { steps: both }))).toBe('INVALID');
+    }
+  });
+
   test('a clear takes several steps, and keeps other keys', async () => {
     const stub = new Stub(name);
     for (const part of [0, 1, 2]) {

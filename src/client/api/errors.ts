@@ -20,10 +20,7 @@ export interface KvsError extends Error {
   readonly hint: string;
   /** With `COMPACTED` in an ordered namespace: the oldest revision to read at or watch after. */
   readonly oldestRevision?: number;
-  /**
-   * The key of the step of a `setr` that cannot be done, without the prefix of the handle. In an
-   * ordered namespace it is absent if a further read, which finds a failed condition, has failed.
-   */
+  /** The key of a step of a `setr` that cannot be done, without the prefix of the handle. */
   readonly key?: string | Buffer;
 }
 

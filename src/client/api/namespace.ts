@@ -93,8 +93,8 @@ export interface AddStep extends Pick<AddOptions, 'ttlIfNewMs' | 'ifNotNegative'
 export interface CheckStep extends Conditions {
   /** The key, which is not changed. */
   readonly key: Bytes;
-  /** Tells the step from a write whose value is missing. */
-  readonly check: true;
+  /** Must be true. It tells the step from a write whose value is missing. */
+  readonly check: boolean;
 }
 
 /** One key of a `setr`: a write, an add or a check. */

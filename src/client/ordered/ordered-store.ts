@@ -17,7 +17,6 @@ import {
   only,
   type OrderedAnswer,
   type OrderedRequest,
-  PLAIN_READ,
   type ReadOptions as RangeOptions,
   Relation,
   type Revision,
@@ -371,36 +370,15 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     const parts = { conditions: writes.flatMap(conditionsOf), success };
     const result = await this.transact({ ...parts, isBare: true }, options);
     if (result.ordered.succeeded) return result;
-    const why =
-      writes.length === 1
-        ? {
-            detail: 'the key does not have the expected version',
-            records: namingKey(writes[0]!.key),
-          }
-        : await this.unmetAt(result.ordered.revision, parts.conditions, options);
-    throw KvsError.ofResult(Result.of({ code: Code.ConditionNotMet, ...why }));
-  }
-
-  /** Names the condition that failed at a revision, which the answer of a transaction omits. */
-  private async unmetAt(
-    revision: Revision,
-    conditions: readonly Comparison[],
-    { signal, timeoutMs }: CallOptions,
-  ): Promise<Partial<Result>> {
-    const options = { ...PLAIN_READ, revision, keysOnly: true };
-    const success = conditions.map(({ range }) => ({ type: 'read', range, options }) as const);
-    // The refusal is certain, so a failure of this read must not replace it.
-    const read = await this.exempt()
-      .transact({ success }, { signal, timeoutMs })
-      .catch(() => null);
-    for (const [at, { versions }] of (read?.ordered.results ?? []).entries()) {
-      const { range, number } = conditions[at]!;
-      const version = versions[0]?.modified ?? 0;
-      if (version === number) continue;
-      const detail = unmetVersion(range.start, { exists: version > 0, version }, Number(number));
-      return { detail, records: namingKey(range.start) };
-    }
-    return { detail: 'a key does not have the expected version' };
+    // A server of release 0.1 does not name the condition.
+    const [unmet] = result.ordered.results;
+    const { range, number } = parts.conditions[unmet?.count ?? -1] ?? {};
+    const { ConditionNotMet: code } = Code;
+    if (range === undefined)
+      throw KvsError.ofCode(code, 'a key does not have the expected version');
+    const version = unmet!.versions[0]?.modified ?? 0;
+    const detail = unmetVersion(range.start, { exists: version > 0, version }, Number(number));
+    throw KvsError.ofResult(Result.of({ code, detail, records: namingKey(range.start) }));
   }
 
   private read(

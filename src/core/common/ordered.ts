@@ -224,7 +224,10 @@ export type OrderedRequest =
        * refused.
        */
       readonly isPaged?: boolean;
-      /** Puts and deletes return previous versions without values. */
+      /**
+       * Puts and deletes return previous versions without values. If a write without `failure`
+       * fails, its only result has the index of the condition as `count`, and the key that failed.
+       */
       readonly isBare?: boolean;
       /** Watchers receive the changes of each step, as in etcd: see `Change.versions`. */
       readonly isStepwise?: boolean;

@@ -75,6 +75,8 @@ export class Evaluation {
   refusal: Refusal | null = null;
   /** If not 0, the refusal is that a step reads at this revision. */
   unreadable: Revision = 0;
+  /** The only result of a bare transaction that runs no step: see `isBare`. */
+  unmet: StepResult | null = null;
   /** True if the refusal is that of an add. */
   hasFailedAdd = false;
   private readonly before: KeyState;
@@ -172,12 +174,13 @@ export class Evaluation {
   }
 
   /** Adds the steps of the branch that runs. Returns true if the conditions hold. */
-  private *choose({ conditions, success, failure }: Branches, left: Step[]): Reading<boolean> {
+  private *choose(branches: Branches, left: Step[]): Reading<boolean> {
+    const { conditions, success, failure } = branches;
     let isMet = true;
-    for (const condition of conditions) {
-      let isEmpty = true;
+    for (const [count, condition] of conditions.entries()) {
+      let last: KeyVersion | undefined;
       const visit = (version: KeyVersion): boolean => {
-        isEmpty = false;
+        last = version;
         isMet = holds(
           condition,
           condition.field === Field.Value ? this.base.whole(version) : version,
@@ -186,8 +189,12 @@ export class Evaluation {
       };
       const values = () => (condition.field === Field.Value ? Infinity : 0);
       yield* this.before.walk(condition.range, visit, false, values);
-      if (isEmpty) isMet = holds(condition, undefined);
-      if (!isMet) break;
+      if (last === undefined) isMet = holds(condition, undefined);
+      if (isMet) continue;
+      if (branches === this.transaction && this.transaction.isBare && failure.length === 0) {
+        this.unmet = { versions: last ? [{ ...last, value: new Uint8Array(0) }] : [], count };
+      }
+      break;
     }
     left.push(...(isMet ? success : failure).toReversed());
     return isMet;

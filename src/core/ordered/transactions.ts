@@ -195,7 +195,7 @@ export class OrderedTransactions {
   /** The answer has the time left for the leases of the keys that the transaction adds to. */
   private answerOf(
     space: Space,
-    { succeeded, steps, results, changed }: Evaluation,
+    { succeeded, steps, results, changed, unmet }: Evaluation,
   ): Partial<OrderedAnswer> {
     const leases: LeaseStatus[] = [];
     for (const step of steps) {
@@ -204,7 +204,7 @@ export class OrderedTransactions {
       const { ttlMs = 0 } = this.spaces.rows.leaseOf(space, lease) ?? {};
       leases.push({ lease, ttlMs, remainingMs: this.leases.queries.timeLeft(space, lease) });
     }
-    return { succeeded, results, leases };
+    return { succeeded, results: unmet ? [unmet] : results, leases };
   }
 
   /**

@@ -5,11 +5,11 @@ import { LIMITS } from '../../core/common/limits.js';
 import { ConditionKind } from '../../core/common/operation.js';
 import { type KeyRange, only } from '../../core/common/ordered.js';
 import { justAfter } from '../../core/records/scan-pages.js';
-import { KvsError } from '../../runtime/kvs-error.js';
+import { KvsError, refusedKeyOf } from '../../runtime/kvs-error.js';
 import { refusalError } from '../../transport/grpc-errors.js';
 import { STATUS } from '../../transport/grpc/call-error.js';
 import type { ServiceError } from '../../transport/grpc/handlers.js';
-import { toBinary } from '../../wire/binary.js';
+import { fromBinary, toBinary } from '../../wire/binary.js';
 import type { Range, SetRRequest, SetRStep, Write } from '../../wire/gen/kvs/v1/kv.js';
 import type { IdempotencyKey } from './gateway-call.js';
 
@@ -18,6 +18,8 @@ import type { IdempotencyKey } from './gateway-call.js';
 /** An answer ends with the record that reaches this size, because gRPC clients accept 4 MiB. */
 export const FULL_BYTES = 1024 * 1024;
 
+/** Trailing metadata with the key of the step that a transaction cannot do. */
+const KEY_FIELD = 'kvs-key-bin';
 const NO_VALUE = Buffer.alloc(0);
 const STATUSES = new Map<string, number>(
   Object.values(CODES).map(({ name, grpcStatus }) => [name, grpcStatus]),
@@ -34,7 +36,10 @@ export function serviceErrorOf(error: unknown): Partial<ServiceError> {
     return { code: STATUS.INTERNAL, details };
   }
   const { code, message, hint } = error;
-  return refusalError(STATUSES.get(code) ?? STATUS.INTERNAL, code, `${message}; ${hint}`);
+  const refusal = refusalError(STATUSES.get(code) ?? STATUS.INTERNAL, code, `${message}; ${hint}`);
+  const key = refusedKeyOf(error);
+  if (key !== undefined) refusal.trailers![KEY_FIELD] = fromBinary(key).toString('base64');
+  return refusal;
 }
 
 export function keyRangeOf(range: Range | undefined): KeyRange {

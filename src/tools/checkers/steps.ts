@@ -33,7 +33,7 @@ export interface Commit extends Span {
 export type StepCode = 'CONDITION_NOT_MET' | 'CANNOT_ADD';
 
 export interface StepRefusal extends Span {
-  /** The step that the error names; all steps if it need not name one. */
+  /** The step that the error names; none if it names no key of the call. */
   readonly steps: readonly SentStep[];
   readonly code: StepCode;
 }

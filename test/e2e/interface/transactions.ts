@@ -41,6 +41,16 @@ export function transactionCases(stage: Stage): void {
       expect(await hoursOf(shop, 'revenue')).toBe(1);
     });
 
+    test('the fields of a step may be inherited', async () => {
+      const inheriting = (fields: object) => Object.assign(Object.create(fields), { key: 'stock' });
+      const take = inheriting({ add: -1, ifNotNegative: true });
+      await numbers().set('stock', 1);
+      expect((await numbers().setr([take])).sums).toEqual([0]);
+      for (const step of [take, inheriting({ value: 5, ifAbsent: true })]) {
+        expect(await codeOf(numbers().setr([step]))).toBe('CONDITION_NOT_MET');
+      }
+    });
+
     test('keepTtl keeps the time to live of a key that exists, and creates one that does not', async () => {
       const keys = numbers();
       await keys.set('old', 1, { ttlMs: HOUR_MS });

@@ -353,9 +353,7 @@ class Buyer {
       world.coverage.count(COUNTED.unknown);
     } else if (code === 'CONDITION_NOT_MET' || code === 'CANNOT_ADD') {
       const key = refusedKeyOf(error);
-      // In an ordered namespace the library finds the key with a further read, which may fail.
-      const mayLackKey = this.store.kind === 'ordered' && sentMs <= world.settings.chaosMs;
-      const named = steps.filter((step) => (key === undefined ? mayLackKey : step.key === key));
+      const named = steps.filter((step) => step.key === key);
       history.refusals.push({ steps: named, code, sentMs, answeredMs: world.clock.now });
       world.coverage.count(COUNTED[code]);
     }
