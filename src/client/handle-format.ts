@@ -62,13 +62,13 @@ export class HandleFormat {
   step(step: SetrStep<unknown>, at: number): KeyWrite {
     // The fields are read by name, because a spread would miss the getters of a class.
     const given: Partial<KeyWrite & Pick<AddStep, 'ttlIfNewMs'>> = step as object;
-    const { add, check, ifAbsent, ifVersion, ifNotNegative, keepTtl, lease, value } = given;
+    const { add, ifAbsent, ifVersion, ifNotNegative, keepTtl, lease, value } = given;
     return {
       key: this.key(step.key),
       value: value === undefined ? null : this.encode(value, `writes[${at}].value`),
       ttlMs: given.ttlMs ?? given.ttlIfNewMs,
       add,
-      check,
+      check: given.check,
       ifAbsent,
       ifNotNegative,
       keepTtl,

@@ -217,15 +217,13 @@ export class HashedStore implements Store {
   }
 
   private conditional(write: KeyWrite): ConditionalWrite {
-    let { value, ttlMs } = write;
-    let [condition, ifVersion] = conditionOf(write);
     if (isNewStep(write)) assertSteps(this.connection);
-    if (write.keepTtl === true) ttlMs = KEPT_TTL;
-    if (write.check === true) condition = ConditionKind.Check;
-    if (write.add !== undefined) {
-      value = toDecimal(write.add);
-      if (condition === ConditionKind.None) condition = ConditionKind.Add;
-    }
+    const { add, check = false, keepTtl = false } = write;
+    const value = add === undefined ? write.value : toDecimal(add);
+    const ttlMs = keepTtl ? KEPT_TTL : write.ttlMs;
+    const [given, ifVersion] = conditionOf(write);
+    const isPlainAdd = add !== undefined && given === ConditionKind.None;
+    const condition = check ? ConditionKind.Check : isPlainAdd ? ConditionKind.Add : given;
     const plain = { key: this.stored(write.key), value, condition, ifVersion };
     return ttlMs === undefined || value === null ? plain : { ...plain, ttlMs };
   }

@@ -267,6 +267,10 @@ export class RequestResults {
   }
 }
 
+function detailsOf({ deleted = 0, sums = NO_SUMS }: DedupResult): number {
+  return deleted + sums.length;
+}
+
 /** The table of a log, whose requests were up to `clockMs` on that log's clock. */
 export interface FormerResults {
   readonly clockMs: number;
@@ -300,7 +304,6 @@ export function inheritedRows(
     const results = row.results.filter(([number]) => number >= row.floor);
     // Of the results of one transaction, the first stays. Only the coordinator's has the count and
     // the sums.
-    const detailsOf = ({ deleted = 0, sums = NO_SUMS }: DedupResult) => deleted + sums.length;
     results.sort(([one, own], [other, its]) => one - other || detailsOf(its) - detailsOf(own));
     return { ...row, results };
   });

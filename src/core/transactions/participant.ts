@@ -572,7 +572,6 @@ export class Participant {
     members: readonly GroupMember[],
     refusals: readonly MemberRefusal[],
   ): void {
-    const isPrepared = (one: GroupMember): boolean => one.writes > 0 || hasAddsOrChecks(one);
     const prepared = members.map((_, at) => at).filter((at) => isPrepared(members[at]!));
     const sums = members.some(hasAddsOrChecks) ? members.flatMap((one) => one.sums ?? []) : NO_SUMS;
     this.host.peers.sendToPrimary(coordinatorBucket, {
@@ -616,6 +615,10 @@ function writesOf(intent: Entry): readonly EntryWrite[] {
 
 function lockedBy(intent: Entry): readonly Locked[] {
   return withChecked(writesOf(intent), membersOf(intent));
+}
+
+function isPrepared(member: GroupMember): boolean {
+  return member.writes > 0 || hasAddsOrChecks(member);
 }
 
 function conflict(detail: string): Refusal {
