@@ -61,6 +61,8 @@ const CHANGES: readonly [RegExp, (text: string) => string][] = [
   ],
 ];
 
+/** esbuild keeps those of members, which users read in the declarations instead. */
+const DOCSTRING = /^ *\/\*\*(?:(?!\*\/)[^])*\*\/\n/gm;
 const DROPPED = /\b(?!Object\b)[A-Z]\w+\.(?:create|fromPartial)\b/;
 
 function pluginFor(library?: { entry: string; from: string }): Plugin {
@@ -108,7 +110,9 @@ export async function writeEntry(entry: Entry): Promise<Conditions> {
       ...(isLocating && OWN_URL),
     });
     checkBundled(metafile, IN_LIBRARIES);
-    const [dropped] = DROPPED.exec(readFileSync(join(root, path + code), 'utf8')) ?? [];
+    const text = readFileSync(join(root, path + code), 'utf8').replace(DOCSTRING, '');
+    writeFileSync(join(root, path + code), text);
+    const [dropped] = DROPPED.exec(text) ?? [];
     if (dropped !== undefined)
       throw new Error(`${source} calls ${dropped}, which the packages lack`);
     for (const { path: name } of Object.values(metafile.outputs)[0]!.imports) {
