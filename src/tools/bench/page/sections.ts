@@ -80,7 +80,8 @@ export const SECTIONS: Readonly<Record<string, Section>> = {
   checkout: {
     notes: `64 callers with \`callOrder: false\` each take an item from one stock, debit a balance
 and write an order, without hash tags. The totals are checked. In both rows, etcd has the STM of its
-Go client, which prefetches the keys.`,
+Go client, which prefetches the keys. Updates commit one after the other, and on four servers each
+needs the rounds of replication of a two-phase commit.`,
     table: ['perSecond', 'p99Ms'],
     others: ['etcd'],
   },
