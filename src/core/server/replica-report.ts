@@ -27,7 +27,10 @@ export function unverifiedLogs(replicas: Replicas, { view, self }: Environment):
 export function outdatedLogs(replicas: Replicas, { view, self }: Environment): LogId[] {
   return logsIn(replicas, view, (row) => {
     const state = replicas.get(row.log)?.state;
-    return row.replicas.includes(self) && !state?.verified && isOutdated(state, row);
+    if (!row.replicas.includes(self) || state?.verified === true) return false;
+    // A log that has begun proves the ends of the former ones, although it has no mark yet.
+    const hasBegun = row.ending !== null && view.logs.has(row.log);
+    return (hasBegun && state === undefined) || isOutdated(state, row);
   });
 }
 

@@ -112,9 +112,10 @@ export class Replicas {
   running: LogTable = NO_VIEW;
   /**
    * The splits and merges that are known to be complete: all their old logs have committed their
-   * last entry (End). Each is identified by the id of its first old log.
+   * last entry (End). Each is identified by the id of its first old log, and has the epoch in which
+   * that became known, because an accepted loss can resume the old logs.
    */
-  private ended = new Set<LogId>();
+  private ended = new Map<LogId, Epoch>();
   /** True once this process is about to stop. */
   isLeaving = false;
   /**
@@ -303,11 +304,12 @@ export class Replicas {
   /** Assumes the roles for the logs that should run now. */
   private takeRoles(skipped: boolean, wasKnown = true): void {
     const { running: before, ended: known } = this;
-    this.ended = new Set();
+    this.ended = new Map();
     this.running = runningLogs(this.host.view, (group) => {
       const first = firstEnding(group[0]!);
       const isHeld = group.some(({ log }) => this.byLog.get(log)?.state.empty === false);
-      if (isHeld || known.has(first)) this.ended.add(first);
+      const isKnown = group.every(({ founded }) => (known.get(first) ?? -1) >= founded);
+      if (isHeld || isKnown) this.ended.set(first, this.host.view.epoch);
       return this.ended.has(first);
     });
     for (const [log, replica] of wasKnown ? [] : this.byLog) {
@@ -359,7 +361,7 @@ export class Replicas {
     const row = rowOf(this.running, log);
     if (row === undefined || !follows(row, log)) return;
     const { host } = this;
-    this.ended.add(firstEnding(row));
+    this.ended.set(firstEnding(row), host.view.epoch);
     this.takeRoles(false);
     host.peers.hastenBeacons();
     host.peers.hastenReport();
@@ -374,8 +376,9 @@ export class Replicas {
   onOtherLog(from: Ordinal, { log, ballot }: Pick<Prepare, 'log' | 'ballot'>): void {
     const { host } = this;
     const row = rowOf(host.view, log);
-    if (row !== undefined) this.onEnded(firstEnding(row));
-    else if (this.running.logs.values().some((one) => follows(one, log))) {
+    if (row !== undefined) {
+      if (ballotEpoch(ballot) >= row.founded) this.onEnded(firstEnding(row));
+    } else if (this.running.logs.values().some((one) => follows(one, log))) {
       host.peers.send(from, {
         type: 'prepareRefused',
         log,

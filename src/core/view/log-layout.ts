@@ -1,5 +1,5 @@
 import type { BucketId, Key, LogId } from '../common/ids.js';
-import { type LogRow, tableOf, type View } from './view.js';
+import { hasLeft, type LogRow, tableOf, type View } from './view.js';
 import { bucketOf, type Spaces } from './key-location.js';
 
 /**
@@ -61,9 +61,10 @@ export function groupOf(row: LogRow, rows: Iterable<LogRow>): LogRow[] {
 
 /**
  * Returns the logs that a server runs: those of the view, but former logs in the place of new ones
- * that have not begun. A former log has the replicas and the epoch of its successors.
+ * that have not begun. A former log has the replicas and the epoch of its successors, and keeps
+ * its learners unless they have left.
  */
-export function runningLogs(view: LogTable, hasBegun: (group: LogRow[]) => boolean): LogTable {
+export function runningLogs(view: View, hasBegun: (group: LogRow[]) => boolean): LogTable {
   const former: LogRow[] = [];
   const seen = new Set([NO_LOG]);
   for (const row of view.logs.values()) {
@@ -73,7 +74,13 @@ export function runningLogs(view: LogTable, hasBegun: (group: LogRow[]) => boole
     if (hasBegun(group)) continue;
     const floor = Math.max(...group.map((one) => one.floor));
     const founded = Math.max(...group.map((one) => one.founded));
-    for (const one of row.ending ?? []) former.push({ ...row, ...one, floor, founded });
+    for (const one of row.ending ?? []) {
+      const target = one.target.filter((server) => {
+        const member = view.members.get(server);
+        return row.replicas.includes(server) || member === undefined || !hasLeft(member);
+      });
+      former.push({ ...row, ...one, target, floor, founded });
+    }
   }
   return former.length === 0 ? view : (tableOf(former, view.rows) ?? view);
 }
