@@ -129,6 +129,7 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
         start: fromBinary(rest.start),
         end: fromBinary(end),
         matches: Buffer.from(rest.matches),
+        rows: Buffer.from(rest.rows),
         damaged: rest.damaged.map(recordToWire),
         records: records.map(recordToWire),
       };

@@ -78,8 +78,8 @@ function writePrepare(out: ProtobufWriter, message: Prepare): void {
 }
 
 function writePage(out: ProtobufWriter, message: CopyPage): void {
-  const { records, end, matches } = message;
-  let guess = PAGE_BYTES + message.start.length + end.length + matches.length;
+  const { records, rows, end, matches } = message;
+  let guess = PAGE_BYTES + message.start.length + end.length + matches.length + rows.length;
   out.reserve(OVERHEAD_BYTES + guess);
   for (const { key, value } of records) guess += RECORD_BYTES + key.length + value.length;
   const outer = out.begin(Tag.messages, guess);
@@ -90,10 +90,11 @@ function writePage(out: ProtobufWriter, message: CopyPage): void {
   out.bytes(34, matches);
   out.number(40, message.total);
   for (const record of records) writeRecord(out, record);
-  out.reserve(OVERHEAD_BYTES + message.start.length);
+  out.reserve(OVERHEAD_BYTES + message.start.length + rows.length);
   out.number(64, message.sequence);
   out.binary(122, message.start);
   out.farNumber(16, Number(message.hasNext));
+  out.farBytes(17, rows);
   out.end(inner, guess);
   out.end(outer, guess);
 }
@@ -114,6 +115,7 @@ const MOST = {
   bound: RANGES.CopyPage.end.most,
   matches: RANGES.CopyPage.matches.most,
   records: RANGES.CopyPage.records.most,
+  rows: RANGES.CopyPage.rows.most,
   key: RANGES.Record.key.most,
   value: RANGES.Record.value.most,
 } as const;
@@ -255,6 +257,7 @@ function readPage(input: ProtobufReader): CopyPage | null {
   let start = '';
   let bound = '';
   let matches: Uint8Array = EMPTY_VALUE;
+  let rows: Uint8Array = EMPTY_VALUE;
   let total = 0;
   let sequence = 0;
   const records: StoredRecord[] = [];
@@ -284,6 +287,9 @@ function readPage(input: ProtobufReader): CopyPage | null {
       case 128:
         hasNext = input.varint() !== 0;
         break;
+      case 138:
+        rows = input.bytes();
+        break;
       case Tag.records: {
         input.end = input.lengthEnd();
         const record = readRecord(input);
@@ -296,8 +302,8 @@ function readPage(input: ProtobufReader): CopyPage | null {
         return null;
     }
   }
-  if (Math.max(start.length, bound.length) > MOST.bound || matches.length > MOST.matches)
-    return null;
+  if (Math.max(start.length, bound.length) > MOST.bound) return null;
+  if (matches.length > MOST.matches || rows.length > MOST.rows) return null;
   return {
     type: 'copyPage',
     id,
@@ -306,6 +312,7 @@ function readPage(input: ProtobufReader): CopyPage | null {
     start,
     end: bound,
     records,
+    rows,
     matches,
     total,
     damaged: [],

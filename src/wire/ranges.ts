@@ -683,6 +683,7 @@ const PEERS = {
     matches: size(0, RECORDS.most),
     total: NUMBER,
     records: RECORDS,
+    rows: size(0, 2 ** 23),
     damaged: RECORDS,
     sequence: NUMBER,
   },

@@ -37,15 +37,21 @@ import type {
   StateStore,
 } from '../../src/core/protocol/outbox.js';
 import type { ResourceBounds } from '../../src/core/common/shares.js';
-import { DamagedBucket, isDamageMark, type ScanPage } from '../../src/core/protocol/outbox.js';
+import {
+  type CopiedRecord,
+  DamagedBucket,
+  isDamageMark,
+  type ScanPage,
+} from '../../src/core/protocol/outbox.js';
 import { LogReplay, type Recovered, replacementsIn } from '../../src/core/server/log-replay.js';
 import { StorageServer } from '../../src/core/server/storage-server.js';
 import { type View } from '../../src/core/view/view.js';
+import { rawPage, recordsIn } from '../../src/tools/sim/raw-rows.js';
 import { countsIn, digestOf, fingerprintOf, pageOf } from '../../src/tools/sim/store.js';
 
 import { rowOf, viewOf } from './views.js';
 
-export class MapStore implements StateStore {
+export class MapStore implements ServerStore {
   isStarting = false;
   readonly buckets = new Map<BucketId, Map<Key, StoredRecord>>();
 
@@ -90,6 +96,25 @@ export class MapStore implements StateStore {
     const { version = 0 } = rows.get(record.key) ?? {};
     this.buckets.set(bucket, rows.set(record.key, record));
     return version;
+  }
+
+  /** The buckets between `beginCopy` and `endCopy`. */
+  readonly copied = new Set<BucketId>();
+  /** True if a scan returns rows where it may. */
+  sendsRows = false;
+  readonly recordsIn = recordsIn;
+
+  beginCopy(buckets: readonly BucketId[]): void {
+    for (const bucket of buckets) this.copied.add(bucket);
+  }
+
+  endCopy(buckets: readonly BucketId[]): void {
+    for (const bucket of buckets) this.copied.delete(bucket);
+  }
+
+  load(_: number, records: readonly CopiedRecord[]): number {
+    for (const { bucket, ...record } of records) this.put(bucket, record);
+    return records.filter(({ bucket }) => this.copied.has(bucket)).length;
   }
 
   append(bucket: BucketId, { key, value, version }: StoredRecord): void {
@@ -147,7 +172,8 @@ export class MapStore implements StateStore {
     const { length } = this.blocked;
     const page = pageOf(this, places, { ...request, isHead: false });
     this.blocked.length = length;
-    return page;
+    if (!this.sendsRows || request.isRaw !== true) return page;
+    return rawPage(page, (key) => places.find((one) => one.key === key)!.bucket);
   }
 }
 

@@ -519,6 +519,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     buckets: fc.array(fc.nat(63), { maxLength: 1 }),
     keys: some(binary),
     fingerprints: some(small),
+    takesRows: flag,
   }),
   copyPage: of('copyPage', {
     id: whole,
@@ -527,6 +528,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     start: binary,
     end: binary,
     records: some(stored),
+    rows: bytes,
     matches: bytes,
     total: whole,
     damaged: some(stored),

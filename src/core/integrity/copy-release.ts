@@ -73,6 +73,8 @@ export class CopyRelease {
     }
     this.askedMs = -Infinity;
     this.tick();
+    // The first requests are soon repeated, because a server ignores them until it has this view.
+    this.askedMs -= this.host.settings.resendMs - this.host.settings.tickMs;
   }
 
   tick(): void {

@@ -477,7 +477,14 @@ export class Repair {
     const fingerprints = keys.map((key) => host.store.fingerprint(work.bucket, key));
     const range = { buckets: [work.bucket], keys, fingerprints, start, end: '' };
     const rest = { bytes: host.throttle.mostChunkBytes, totalBytes: 0, seed: 0, hashes: [] };
-    host.peers.send(donor, { type: 'copyRequest', id, positions, ...range, ...rest });
+    host.peers.send(donor, {
+      type: 'copyRequest',
+      id,
+      positions,
+      ...range,
+      ...rest,
+      takesRows: false,
+    });
   }
 
   private fail(state: ReplicaState, { work, donor }: Fetch): void {

@@ -34,8 +34,9 @@ export function messageBytes(message: PeerMessage): number {
     return 100 + 40 * positions.length + 8 * hashes.length + start.length + end.length;
   }
   if (message.type === 'copyPage') {
-    const { records, matches, start, end } = message;
-    return 100 + 20 * records.length + sizeOf(records) + matches.length + start.length + end.length;
+    const { records, rows, matches, start, end } = message;
+    const recordBytes = 20 * records.length + sizeOf(records) + rows.length;
+    return 100 + recordBytes + matches.length + start.length + end.length;
   }
   return 100;
 }

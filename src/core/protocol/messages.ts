@@ -336,6 +336,8 @@ export interface CopyRequest {
   readonly keys: readonly Key[];
   /** `StateStore.fingerprint` of each key, for a donor that does not follow the log. */
   readonly fingerprints: readonly number[];
+  /** True if the pages may have `rows`. Only without `hashes` and `buckets`. */
+  readonly takesRows: boolean;
 }
 
 export interface CopyPage {
@@ -351,9 +353,11 @@ export interface CopyPage {
   readonly end: Key;
   /** The records in that part that the learner lacks. */
   readonly records: readonly StoredRecord[];
+  /** Further such records, as the sender has stored them: see `ScanPage.rows`. */
+  readonly rows: Uint8Array;
   /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
   readonly matches: Uint8Array;
-  /** Number of the sender's intact records in the part (V4). */
+  /** Number of the sender's records in the part, without the `damaged` ones (V4). */
   readonly total: number;
   /** A `damageMark` for each of its damaged records in the part. */
   readonly damaged: readonly StoredRecord[];

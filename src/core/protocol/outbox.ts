@@ -203,6 +203,11 @@ export interface PageRequest extends KeyRange {
    * record, or the scan fails.
    */
   readonly passesDamage?: boolean;
+  /**
+   * True if a forward page that passes damage may have `rows`. Its `records` are then in no order,
+   * and it may have more than `records` of both.
+   */
+  readonly isRaw?: boolean;
 }
 
 /** Longer values of a `ScanPage` have their own memory. */
@@ -225,6 +230,13 @@ export interface ScanPage {
   readonly passed?: Key;
   /** One for each `damageMark`; absent if there is none. */
   readonly damage?: readonly DamagedBucket[];
+  /** Further records as they are stored, which may be damaged: see `ServerStore.recordsIn`. */
+  readonly rows?: { readonly bytes: Uint8Array; readonly count: number };
+}
+
+/** A record that another server has sent. */
+export interface CopiedRecord extends StoredRecord {
+  readonly bucket: BucketId;
 }
 
 /** Returns the end of the part of `range` that a forward page covers. */
@@ -397,6 +409,21 @@ export interface StateStore {
   countsIn(bucket: BucketId, namespace: number): RecordCounts;
   /** Hints that these records, at most `PREFETCHED`, are needed soon. Changes nothing. */
   prefetch(needed: readonly { readonly key: Key }[]): void;
+}
+
+/** The store of a running server, which also receives copies. */
+export interface ServerStore extends StateStore {
+  /** Announces `load`s into these buckets, which have no records. Changes no record. */
+  beginCopy(buckets: readonly BucketId[]): void;
+  /** Announces that no `load`s follow. A `clear` does that, too. */
+  endCopy(buckets: readonly BucketId[]): void;
+  /** Decodes the `rows` of a page. Returns null unless all of them are intact. */
+  recordsIn(rows: Uint8Array): readonly CopiedRecord[] | null;
+  /**
+   * Has the effect of a `put` of each strong record. It is far cheaper for small records of new keys
+   * after `beginCopy`, if the keys of one `copy` ascend. Returns the number of such records.
+   */
+  load(copy: number, records: readonly CopiedRecord[]): number;
 }
 
 /** The part of a store that applies entries. */

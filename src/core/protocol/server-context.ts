@@ -6,7 +6,7 @@ import type { FullDisks } from '../common/full-disks.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import { HOLD_MS } from '../common/ordered.js';
-import type { Outbox, StateStore } from './outbox.js';
+import type { Outbox, ServerStore } from './outbox.js';
 import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { ResourceBounds } from '../common/shares.js';
@@ -108,7 +108,7 @@ export interface WaitingOperations {
 export interface Environment {
   readonly self: Ordinal;
   readonly settings: ServerSettings;
-  readonly store: StateStore;
+  readonly store: ServerStore;
   readonly fetches: Fetches;
   readonly diskSpace: FullDisks;
   readonly view: View;

@@ -2,11 +2,17 @@ import { NOBODY, type BucketId, type Key, type Ordinal } from '../common/ids.js'
 import { recordHash } from '../common/keyed-hash.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { CopyPage, CopyPosition, CopyRequest } from '../protocol/messages.js';
-import { DamagedBucket, damageMark, endOfPage, fingerprintIn } from '../protocol/outbox.js';
+import {
+  type CopiedRecord,
+  DamagedBucket,
+  damageMark,
+  endOfPage,
+  fingerprintIn,
+} from '../protocol/outbox.js';
 import { isBefore } from '../records/range-lists.js';
 import { rowOf } from '../view/log-layout.js';
 import { isMoveTo } from '../view/slow-members.js';
-import { isNewTo, isUp, type LogRow, movesWait } from '../view/view.js';
+import { isNewTo, isUp, type LogRow, movesWait, protocolOf } from '../view/view.js';
 import type { CatchUpReceiver } from './catch-up-receiver.js';
 import { hasWritten, PAGE_RECORDS } from './donor.js';
 import type { ReplicaState } from './replica-state.js';
@@ -31,6 +37,14 @@ const GROWTH = { most: 32, pages: 4, ofPage: 4, withinMs: 100 } as const;
  * they pile up in memory.
  */
 const MOST_PATIENCE_MS = 10_000;
+
+/** From this protocol version on, a donor may send rows as it has stored them. */
+const ROWS_PROTOCOL = 2;
+
+/** A page whose `records` include those of its `rows`. */
+interface OpenedPage extends CopyPage {
+  readonly records: readonly CopiedRecord[];
+}
 
 /** A learner's replica: it is not in sync yet, and catches up. */
 export interface Learning {
@@ -78,6 +92,11 @@ class Pass {
    * these are handled, and the copy has advanced to that key.
    */
   reached: { readonly end: Key; damage: readonly DamagedBucket[] } | null = null;
+  /**
+   * The end of a page that had a damaged row, until the cursor has passed it. Meanwhile the donor
+   * sends records, which it verifies, so that it finds and repairs its damage.
+   */
+  doubtedUpTo: Key | null = null;
   waitsForDisk = false;
   /** Round-robin index of the donor, the in-sync replica from which pages are requested. */
   turn = 0;
@@ -189,11 +208,21 @@ export class Backfill {
     // `matches` has a flag for each hash in the request, set if the sender has an equal record.
     // Drops the flags for the records that earlier pages have covered.
     const matches = received.matches.subarray(pending.hashes - pass.own!.keys.length);
-    const page = { ...received, matches };
     const tookMs = this.host.now - pending.sentMs;
     pass.patienceMs = Math.max(pass.patienceMs, 4 * tookMs);
-    if (page.isRefused || !this.isTimely(pass) || !this.isWhole(pass, page)) return this.fail(pass);
-    this.apply(pass, page);
+    if (received.isRefused || !this.isTimely(pass)) return this.fail(pass);
+    const rows = this.host.store.recordsIn(received.rows);
+    if (rows === null) {
+      if (pass.doubtedUpTo !== null) return this.fail(pass);
+      pass.doubtedUpTo = received.end;
+      return this.release(pass);
+    }
+    const records = received.records.map(({ key, value, version }) => {
+      return { bucket: pass.first.bucketInPool(key), key, value, version };
+    });
+    const page = { ...received, matches, records: [...rows, ...records] };
+    if (!this.isWhole(pass, page)) return this.fail(pass);
+    this.apply(pass, page, rows.length);
     pending.left -= 1;
     if (!page.hasNext || pending.left === 0 || pass.own === null || page.damaged.length > 0) {
       const growth = pass.growth * Math.min(2, GROWTH.withinMs / tookMs);
@@ -319,7 +348,9 @@ export class Backfill {
     const pages = { hashes: hashes.length, ahead: new Map(), left };
     pass.pending = { id, donor, sentMs: host.now, positions, ...pages };
     const range = { start: first.cursor!, end, buckets: [], keys: [], fingerprints: [] };
-    const request = { id, positions, ...range, ...sizes, seed, hashes };
+    const mayLoad = hashes.length === 0 && pass.doubtedUpTo === null;
+    const takesRows = mayLoad && protocolOf(host.view) >= ROWS_PROTOCOL;
+    const request = { id, positions, ...range, ...sizes, seed, hashes, takesRows };
     host.peers.send(donor, { type: 'copyRequest', ...request });
     return true;
   }
@@ -355,14 +386,14 @@ export class Backfill {
    * True if the page lies within the requested range, and applying it leaves as many records there
    * as its sender has (V4).
    */
-  private isWhole(pass: Pass, page: CopyPage): boolean {
+  private isWhole(pass: Pass, page: OpenedPage): boolean {
     const { own, first, byBucket } = pass;
     const { end, records, matches, total } = page;
     const start = first.cursor!;
     if (end !== own!.end && !(start < end && isBefore(end, own!.end))) return false;
     const kept = own!.keys.filter((key, at) => matches[at] === 1 && isBefore(key, end));
-    const isWanted = (key: Key): boolean =>
-      key >= start && isBefore(key, end) && byBucket.has(first.bucketInPool(key));
+    const isWanted = (key: Key, bucket = first.bucketInPool(key)): boolean =>
+      key >= start && isBefore(key, end) && byBucket.has(bucket);
     // If a damaged record's key is outside the requested range, the key itself is corrupt, so some
     // record of the range may be missing from the page. Rejects the page if another replica can be
     // asked.
@@ -376,7 +407,8 @@ export class Backfill {
     if (pass.failures < this.donorsOf(pass).length - 1 && page.damaged.some(wouldReplace)) {
       return false;
     }
-    return kept.length + records.length === total && records.every(({ key }) => isWanted(key));
+    if (kept.length + records.length !== total) return false;
+    return records.every(({ key, bucket }) => isWanted(key, bucket));
   }
 
   /**
@@ -387,18 +419,18 @@ export class Backfill {
     return hasWritten(this.host.store, first.bucketInPool(mark.key), mark.key, fingerprintIn(mark));
   }
 
-  private apply(pass: Pass, { end, records, matches, damaged }: CopyPage): void {
+  /** `rows`: number of the records that came as rows. */
+  private apply(pass: Pass, { end, records, matches, damaged }: OpenedPage, rows: number): void {
     const { store, throttle, view, outbox } = this.host;
     const { first, byBucket } = pass;
     const own = pass.own!;
     const covered = own.keys.filter((key) => isBefore(key, end));
     const gone = new Set(covered.filter((_, at) => matches[at] !== 1));
+    const loadedRows = Math.min(rows, store.load(pass.seed, records));
     let bytes = 0;
     for (const record of records) {
-      const bucket = first.bucketInPool(record.key);
-      const { received } = byBucket.get(bucket)!;
+      const { received } = byBucket.get(record.bucket)!;
       const size = record.key.length + record.value.length;
-      store.put(bucket, record);
       if (gone.size > 0) gone.delete(record.key);
       received.records += 1;
       received.bytes += size;
@@ -427,6 +459,7 @@ export class Backfill {
     own.keys = own.keys.slice(covered.length);
     own.hashes = own.hashes.slice(covered.length);
     if (end === own.end) pass.own = null;
+    if (pass.doubtedUpTo !== null && !isBefore(end, pass.doubtedUpTo)) pass.doubtedUpTo = null;
     for (const { state, learner } of pass.parts) {
       learner.pages += 1;
       // Persists the count of received records now, because after a crash the count would otherwise
@@ -438,7 +471,7 @@ export class Backfill {
     if (pass.pages % PAGES_IN_TURN === 0) {
       pass.turn = (pass.pages / PAGES_IN_TURN) % Math.max(1, this.donorsOf(pass).length - 1);
     }
-    if (this.isMove(first)) throttle.charge(bytes, records.length, view.parameters);
+    if (this.isMove(first)) throttle.charge(bytes, records.length, view.parameters, loadedRows);
     this.host.copies.onStored(bytes, records.length + gone.size);
   }
 
@@ -469,6 +502,7 @@ export class Backfill {
   private finish(pass: Pass): void {
     const { host } = this;
     pass.waitsForDisk = true;
+    host.store.endCopy(Array.from(pass.byBucket.keys()));
     const token = host.expect(() => {
       if (!this.continues(pass)) return;
       this.end(pass);

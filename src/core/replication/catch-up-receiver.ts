@@ -143,6 +143,7 @@ export class CatchUpReceiver {
     state.clock.hear(host.now);
     this.busy = true;
     this.beganEmpty = state.counts(host.store).records === 0;
+    if (this.beganEmpty) host.store.beginCopy(buckets);
     this.closed = transfer;
     this.pieces = [];
     host.outbox.persist({ type: 'installed', log, meta });

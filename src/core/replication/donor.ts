@@ -23,7 +23,15 @@ const PAGE_ROWS = 8 * PAGE_RECORDS;
 const READS_AT_ONCE = 32;
 
 const NO_BYTES = new Uint8Array(0);
-const REFUSAL = { isRefused: true, end: '', records: [], matches: NO_BYTES, total: 0, damaged: [] };
+const REFUSAL = {
+  isRefused: true,
+  end: '',
+  records: [],
+  rows: NO_BYTES,
+  matches: NO_BYTES,
+  total: 0,
+  damaged: [],
+};
 
 /**
  * Answers the requests of `backfill.ts` and `integrity/repair.ts`. Every in-sync replica can, in
@@ -51,7 +59,8 @@ export class Donor {
     const [{ last: sequence } = { last: 0 }] = states;
     const answer = (page: ScanPage | null): void => {
       const body = page === null ? REFUSAL : this.differenceOf(page, request);
-      const totalBytes = request.totalBytes - Math.max(1, bytes, sizeOf(body.records));
+      const totalBytes =
+        request.totalBytes - Math.max(1, bytes, sizeOf(body.records) + body.rows.length);
       // The learner must apply entries before it can repair a damaged record.
       const mayContinue = !body.isRefused && body.damaged.length === 0 && !isRepair;
       const hasNext = mayContinue && body.end !== end && totalBytes >= bytes;
@@ -72,7 +81,8 @@ export class Donor {
       });
       const limits = { records: PAGE_RECORDS, bytes, rows: PAGE_ROWS };
       const range = { buckets: isRepair ? [repaired] : all, start, end };
-      host.outbox.scan(token, { ...range, ...limits, isBulk: true, passesDamage: true });
+      const isRaw = request.takesRows && !isRepair && request.hashes.length === 0;
+      host.outbox.scan(token, { ...range, ...limits, isBulk: true, passesDamage: true, isRaw });
     }
   }
 
@@ -116,7 +126,8 @@ export class Donor {
       return damageMark(key, this.host.store.fingerprint(bucket, key));
     });
     const end = endOfPage(page, request);
-    return { isRefused: false, end, records, matches, total: intact.length, damaged };
+    const { bytes: rows = NO_BYTES, count = 0 } = page.rows ?? {};
+    return { isRefused: false, end, records, rows, matches, total: intact.length + count, damaged };
   }
 
   /** Returns the replica if it can be a donor, and has applied at least what the requester has. */

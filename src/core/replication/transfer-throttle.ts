@@ -21,8 +21,11 @@ const CHUNK = { least: 0.25, most: 4 } as const;
  * the copy is done.
  */
 const RATE = { overloaded: 8 * 2 ** 20, least: 24 * 2 ** 20, most: 2 ** 31 } as const;
-/** With the adaptive rate, each record is charged this many extra bytes for its CPU time. */
-const RECORD_BYTES = 768;
+/**
+ * With the adaptive rate, each record is charged this many extra bytes for its CPU time. It costs
+ * least if it was sent as a stored row, and loaded into a table.
+ */
+const RECORD_BYTES = { loaded: 96, other: 768 } as const;
 /** The rate is adjusted at this interval, ms. */
 const JUDGE_MS = 200;
 /** Factors by which one adjustment raises or lowers the rate of copying. */
@@ -105,8 +108,11 @@ export class TransferThrottle {
     return this.settings.chunkBytes * CHUNK.most;
   }
 
-  charge(bytes: number, records: number, { rebalanceRateBytes }: ViewParameters): void {
-    this.budget -= bytes + (rebalanceRateBytes === 0 ? RECORD_BYTES * records : 0);
+  /** `loadedRows`: the part of `records` that cost least. */
+  charge(bytes: number, records: number, parameters: ViewParameters, loadedRows = 0): void {
+    const { loaded, other } = RECORD_BYTES;
+    const workBytes = loaded * loadedRows + other * (records - loadedRows);
+    this.budget -= bytes + (parameters.rebalanceRateBytes === 0 ? workBytes : 0);
   }
 
   /**

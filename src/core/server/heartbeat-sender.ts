@@ -52,6 +52,8 @@ export class HeartbeatSender {
   private readonly reportedSizes = new Map<string, LogSize>();
   private sizesEpoch = 0;
   private leaving = false;
+  /** `Heartbeat.begun` as last reported. */
+  private begun: readonly LogId[] = [];
   /** True while a heartbeat waits for the disk. */
   private waiting = false;
   /** Servers that exchange beacons with this one, and the time when that began, monotonic ms. */
@@ -60,6 +62,7 @@ export class HeartbeatSender {
   constructor(
     private readonly host: LogHostWith<'integrity' | 'lease'> & {
       readonly isBusy: boolean;
+      readonly primaries: ReadonlySet<ServedPrimary>;
       readonly wallClock: { readonly isWrong: boolean };
       readonly loadMs: () => number;
     },
@@ -122,6 +125,9 @@ export class HeartbeatSender {
    */
   tick(earlyMs = 0): void {
     const { host } = this;
+    // A move starts only when the view leader has learned that its logs have begun.
+    const isAwaited = host.view.change.phase === ChangePhase.Prime;
+    if (isAwaited && this.begunLogs().some((log) => !this.begun.includes(log))) this.hurry();
     if (this.waiting || host.now + earlyMs < this.nextMs) return;
     this.beatMs = host.now;
     this.waiting = true;
@@ -137,12 +143,9 @@ export class HeartbeatSender {
     const isCounted =
       this.countedMs >= this.checks.ticks.restingSinceMs && host.now - this.censusMs < CENSUS_MS;
     if (!isCounted) this.count(replicas);
-    const begun: LogId[] = [];
+    this.begun = this.begunLogs();
     const settling: LogId[] = [];
-    for (const { state, isSettling } of primaries) {
-      if (rowOf(host.view, state.id)?.ending) begun.push(state.id);
-      if (isSettling) settling.push(state.id);
-    }
+    for (const { state, isSettling } of primaries) if (isSettling) settling.push(state.id);
     // A server that stops waits for the report that its logs have settled.
     if (settling.length > 0) this.hurry();
     const census = isCounted ? [] : this.census(primaries);
@@ -168,7 +171,7 @@ export class HeartbeatSender {
         differences: this.checks.integrity.scrub.differences,
         census,
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],
-        begun,
+        begun: this.begun,
         unverified: unverifiedLogs(replicas, host),
         outdated: outdatedLogs(replicas, host),
         marks: marksOf(replicas, host),
@@ -190,6 +193,12 @@ export class HeartbeatSender {
       }),
     );
     this.dueMs = host.now + host.settings.heartbeatIntervalMs;
+  }
+
+  /** Returns the logs that this server leads, and that have yet to begin in the view. */
+  private begunLogs(): LogId[] {
+    const { primaries, view } = this.host;
+    return Array.from(primaries, ({ state }) => state.id).filter((log) => rowOf(view, log)?.ending);
   }
 
   private takeLoadPercent(): number {

@@ -25,7 +25,7 @@ import {
   RefusedBecause,
 } from '../protocol/messages.js';
 import type { Operation, Result } from '../common/operation.js';
-import type { Completion, Outbox, SelfMessage, StateStore } from '../protocol/outbox.js';
+import type { Completion, Outbox, SelfMessage, ServerStore } from '../protocol/outbox.js';
 import { ChangeHistory } from '../hashed/change-history.js';
 import { LogSnapshots } from '../operations/log-snapshots.js';
 import { SnapshotReads } from '../hashed/snapshot-reads.js';
@@ -147,7 +147,7 @@ export class StorageServer implements Environment {
   constructor(
     identity: ProcessIdentity,
     readonly settings: ServerSettings,
-    readonly store: StateStore,
+    readonly store: ServerStore,
     recovered: Recovered,
     now: number,
     /** Wall clock minus monotonic clock, ms. */

@@ -18,6 +18,8 @@ interface PatchedOptions {
   readonly defersCompactions?: boolean;
 }
 
+type Tables = readonly (readonly Buffer[])[];
+
 /**
  * LevelDB with numbered batches. Its recovery skips damaged parts of a write-ahead file, and
  * accepts a missing one or a short manifest, without an error. These rules show such a loss (D7):
@@ -64,9 +66,12 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
     return number > 0 && this.getSync(CHAIN_KEY) === undefined ? 'batch 1' : null;
   }
 
-  /** Writes a batch durably. Every change of a row must be written this way. */
-  commit(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {
-    return batch.length === 0 ? batch.close() : this.enqueue(batch);
+  /**
+   * Writes a batch durably. Every change of a row must be written this way. `tables` become durable
+   * in the same step. Each consists of pages of packed rows in key order, whose keys are `NewKeys`.
+   */
+  commit(batch: ChainedBatch<this, Buffer, Buffer>, tables?: Tables): Promise<void> {
+    return batch.length === 0 ? batch.close() : this.enqueue(batch, tables);
   }
 
   /** Writes a batch that has only its number. It raises the mark, and reports earlier errors. */
@@ -83,17 +88,21 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
     if (this.status === 'open') this.getProperty('leveldb.resume-compactions');
   }
 
-  private enqueue(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {
-    this.last = this.last.then(() => this.writeNext(batch));
+  private enqueue(batch: ChainedBatch<this, Buffer, Buffer>, tables?: Tables): Promise<void> {
+    this.last = this.last.then(() => this.writeNext(batch, tables));
     return this.last;
   }
 
-  private async writeNext(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {
+  private async writeNext(
+    batch: ChainedBatch<this, Buffer, Buffer>,
+    tables?: Tables,
+  ): Promise<void> {
     const number = ++this.number;
     if (number === 1) batch.put(CHAIN_KEY, NO_BYTES);
     else batch.del(batchKey(number - 1));
     this.writeCount += 1;
-    await batch.put(batchKey(number), NO_BYTES).write({ sync: true });
+    const options = { sync: true, tables };
+    await batch.put(batchKey(number), NO_BYTES).write(options);
     this.writeCount += 1;
     this.countNewTables();
     await this.mark?.set(number);

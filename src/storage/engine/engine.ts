@@ -2,6 +2,7 @@ import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
 import { type StoredRecord } from '../../core/common/operation.js';
 import {
+  type CopiedRecord,
   DamagedBucket,
   type Digested,
   type DigestOptions,
@@ -13,7 +14,7 @@ import {
   type PageRequest,
   type RecordCounts,
   type ScanPage,
-  type StateStore,
+  type ServerStore,
   type Unread,
 } from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
@@ -31,12 +32,24 @@ import {
   removeReplacedTables,
   tablesOf,
 } from './open.js';
-import { BUCKETS, damagedKey, recordBytes, recordKey, recordVersion } from './rows.js';
+import {
+  BUCKETS,
+  bucketOf,
+  damagedKey,
+  keyOf,
+  recordBytes,
+  recordKey,
+  recordVersion,
+} from './rows.js';
 import { fingerprintOf, fingerprintOfRow } from './fingerprint.js';
 import { Digest } from './digest.js';
 import { Merge, pageOf, type Source } from './scan.js';
 import { SharedReads } from './shared-reads.js';
 import { inKeyOrder, Layer, recordsOf, SORTED_AT_ONCE } from './layer.js';
+import { LoadedRows, recordsIn, rowOfCopied } from './loaded-rows.js';
+import type { KeyedRow } from './packed-rows.js';
+import { rawPageOf } from './raw-scan.js';
+import { LARGE_BYTES } from './value-entries.js';
 import { Housekeeping, TurnQueue } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { deferralMs, loggedRows, mostLayerRows } from './restart-reads.js';
@@ -125,6 +138,9 @@ const MANY_DELETES = sized('layerDeletes', 4096);
  */
 const BULK_FROM_LAYERS = 1 / 8;
 
+/** A raw page reads at most this many rows of any bucket for each record that would fill it. */
+const RAW_ROWS_PER_RECORD = 4;
+
 const TABLE_BYTES = sized('table', 4 * 1024 * 1024);
 const BLOCK_BYTES = sized('block', 4096);
 /**
@@ -177,7 +193,7 @@ const NOTHING: Below = { size: null, version: 0 };
  * LevelDB, in batches. Every batch is flushed to the disk, because a later flush covers only
  * LevelDB's current log file, and would not make batches in its older files durable.
  */
-export class Engine implements StateStore {
+export class Engine implements ServerStore {
   readonly housekeeping: Housekeeping;
   /** The write buffer (layer) that receives new writes. */
   private active = new Layer();
@@ -258,8 +274,12 @@ export class Engine implements StateStore {
       onFailure: (error) => this.fail(toError(error)),
       pauseAfter: this.housekeeping.pauseAfter,
     });
-    this.loader = new RowLoader(database, values, memory, (bucket, key) =>
-      recordKey(bucket, this.stored.edition(bucket), key),
+    this.loader = new RowLoader(
+      database,
+      values,
+      memory,
+      (bucket, key) => recordKey(bucket, this.stored.edition(bucket), key),
+      (rowKey) => this.active.loaded?.find(rowKey) ?? this.draining.loaded?.find(rowKey),
     );
     for (const [bucket, stored] of counts) {
       this.current[bucket] = stored.copy();
@@ -403,6 +423,69 @@ export class Engine implements StateStore {
     return this.write(bucket, key, value, version);
   }
 
+  beginCopy(buckets: readonly BucketId[]): void {
+    const used = buckets.filter((bucket) => this.current[bucket] !== undefined);
+    for (const bucket of used) this.clear(bucket);
+    for (const bucket of buckets) {
+      this.memory.clear(bucket);
+      this.memory.newKeys.begin(bucket);
+    }
+    // Rows are loaded only when these buckets have their new editions. `fail` reports errors.
+    if (used.length > 0) this.settled().catch(() => undefined);
+  }
+
+  endCopy(buckets: readonly BucketId[]): void {
+    for (const bucket of buckets) this.memory.newKeys.end(bucket);
+  }
+
+  readonly recordsIn = recordsIn;
+
+  load(copy: number, records: readonly CopiedRecord[]): number {
+    const { active } = this;
+    const rows: KeyedRow[] = [];
+    const others: CopiedRecord[] = [];
+    let last = '';
+    for (const record of records) {
+      const { bucket, key, value } = record;
+      const fits = key > last && value.length < LARGE_BYTES && !this.isCleared(bucket);
+      if (!fits || !this.memory.bypasses(bucket, key)) {
+        others.push(record);
+        continue;
+      }
+      last = key;
+      rows.push(rowOfCopied(record, this.stored.edition(bucket)));
+      (active.loaded ??= new LoadedRows()).count(bucket, key, key.length + value.length);
+      this.count(bucket, key, null, key.length + value.length);
+    }
+    if (rows.length > 0) {
+      active.bytes += active.loaded!.add(copy, rows);
+      active.added += rows.length;
+      this.startDrain();
+    }
+    for (const record of others) this.put(record.bucket, record);
+    return rows.length;
+  }
+
+  /**
+   * Makes ordinary buffered writes of the loaded rows that LevelDB may lack, if any are in these
+   * buckets. Scans read only such writes. A partial copy is hardly ever scanned.
+   */
+  private listLoaded(buckets: readonly BucketId[]): void {
+    const { memory, active, draining } = this;
+    for (const rowKey of [draining, active].flatMap(
+      ({ loaded }) => loaded?.unlisted(buckets) ?? [],
+    )) {
+      const [bucket, key] = [bucketOf(rowKey), keyOf(rowKey)];
+      if (memory.find(bucket, key) === NOWHERE) this.loader.load(bucket, key, false);
+      this.list(bucket, key, memory.find(bucket, key));
+    }
+  }
+
+  /** True if the bucket was cleared, and its rows in LevelDB may not be void yet. */
+  private isCleared(bucket: BucketId): boolean {
+    return this.active.isCleared(bucket) || this.draining.isCleared(bucket);
+  }
+
   append(bucket: BucketId, { key, value, version }: StoredRecord): void {
     const { memory } = this;
     let place = memory.find(bucket, key);
@@ -467,13 +550,25 @@ export class Engine implements StateStore {
    * replaced record, or null.
    */
   private note(bucket: BucketId, key: Key, place: RowPlace, before: number | null): void {
-    const { memory } = this;
-    const size = memory.size(place);
+    this.count(bucket, key, before, this.memory.size(place));
+    this.list(bucket, key, place);
+  }
+
+  private count(bucket: BucketId, key: Key, before: number | null, size: number | null): void {
     this.loader.onWritten(bucket, key);
     this.countsOf(bucket).change(key, before, size);
     this.tallies.onWritten(bucket, key, before, size);
+  }
+
+  private list(bucket: BucketId, key: Key, place: RowPlace): void {
+    const { memory } = this;
     if (memory.list(place)) {
-      this.active.add(bucket, place, memory.memoryOf(place), (size ?? 0) - key.length);
+      this.active.add(
+        bucket,
+        place,
+        memory.memoryOf(place),
+        (memory.size(place) ?? 0) - key.length,
+      );
     }
     this.startDrain();
   }
@@ -517,16 +612,22 @@ export class Engine implements StateStore {
     if (sorted !== null) await sorted;
     const part = isBulk ? BULK_FROM_LAYERS : 1;
     const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
+    const rows = request.isRaw === true ? this.rawRows(request) : 0;
+    if (rows > 0) {
+      const source = this.sourceOf(copied, MANY_DELETES);
+      return rawPageOf(this.database, this.values, source, { ...request, rows });
+    }
     // Bulk scans without values (counts, and searches for expired keys) queue for turns of the
     // event loop, so that they do not delay clients. Scans that copy data to other servers skip
     // that queue, because they have their own rate limit.
     const turn = isBulk && isHead ? this.turns.next : undefined;
-    const source = isBulk && !isHead ? {} : { shared: this.shared };
+    const sharing = isBulk && !isHead ? {} : { shared: this.shared };
     // Copies only a few tombstones from the write buffers at first, and more on each retry.
     // Otherwise a page's cost would grow with the buffers' size.
     const first = Math.min(MANY_DELETES, DELETES_PER_RECORD * (request.records + 1));
     for (let deletes = first; ; deletes *= 8) {
-      const merge = this.merge(copied, deletes, source);
+      const source = { ...this.sourceOf(copied, deletes), ...sharing };
+      const merge = new Merge(this.database, this.values, source, copied);
       const page = await pageOf(merge, request, turn);
       if (page.records.length > 0 || !page.more) return page;
       // If the write buffer has many tombstones, writes it to LevelDB now, where scans skip
@@ -534,6 +635,17 @@ export class Engine implements StateStore {
       if (merge.isCut && deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
       if (page.passed !== undefined && (!merge.isCut || deletes >= MANY_DELETES)) return page;
     }
+  }
+
+  /** Returns how many rows a raw page should read; 0 if most bytes are not in such rows. */
+  private rawRows({ buckets, bytes: pageBytes, rows = Infinity }: PageRequest): number {
+    let [records, bytes] = [0, 0];
+    for (const bucket of this.editionsOf(buckets).keys()) {
+      records += this.counts(bucket).records;
+      bytes += this.counts(bucket).bytes;
+    }
+    if (bytes >= LARGE_BYTES * records) return 0;
+    return Math.min(rows, Math.ceil((RAW_ROWS_PER_RECORD * pageBytes * records) / bytes));
   }
 
   /** See `StoredRows.keys`. It includes the writes before the call. */
@@ -647,11 +759,10 @@ export class Engine implements StateStore {
     return new DamagedBucket(bucket, `bucket ${bucket} ${what}`);
   }
 
-  private merge(request: PageRequest, mostDeletes: number, more: Partial<Source>): Merge {
+  private sourceOf(request: PageRequest, mostDeletes: number): Source {
+    this.listLoaded(request.buckets);
     const newer = recordsOf([this.draining, this.active], this.memory, request, mostDeletes);
-    const editions = this.editionsOf(request.buckets);
-    const source = { editions, newer, ...more, release: this.values.hold() };
-    return new Merge(this.database, this.values, source, request);
+    return { editions: this.editionsOf(request.buckets), newer, release: this.values.hold() };
   }
 
   /**
@@ -659,6 +770,7 @@ export class Engine implements StateStore {
    * buffered writes.
    */
   private stateOf(buckets: readonly BucketId[]): State {
+    this.listLoaded(buckets);
     const lists = [this.draining, this.active].flatMap((layer) =>
       buckets.map((bucket) => layer.buckets.get(bucket)?.rows ?? []),
     );
@@ -668,13 +780,12 @@ export class Engine implements StateStore {
   private editionsOf(buckets: readonly BucketId[]): State['editions'] {
     const known = this.editions.get(buckets);
     if (known !== undefined) return known;
-    const { active, draining, stored } = this;
+    const { stored } = this;
     const editions = new Map<BucketId, number>();
     for (const bucket of buckets) {
       // Leaves out empty buckets, so that scans do not search LevelDB for them.
       if (this.counts(bucket).records === 0 || !stored.has(bucket)) continue;
-      if (active.isCleared(bucket) || draining.isCleared(bucket)) continue;
-      editions.set(bucket, stored.edition(bucket));
+      if (!this.isCleared(bucket)) editions.set(bucket, stored.edition(bucket));
     }
     if (!this.writing) this.editions.set(buckets, editions);
     return editions;
@@ -866,6 +977,7 @@ export class Engine implements StateStore {
         this.rowsTaken += this.draining.added;
         this.layerLogEnd = this.stored.logEnd();
         await this.stored.drain(this.draining, () => this.isBehind);
+        this.draining.loaded?.free();
         this.draining = new Layer();
         this.memory.release();
         this.wake();

@@ -1,6 +1,7 @@
 import { spansOf } from '../../core/view/bucket-spans.js';
 import type { BucketId, Key } from '../../core/common/ids.js';
 import type { KeptWrite, PageRequest } from '../../core/protocol/outbox.js';
+import type { LoadedRows } from './loaded-rows.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import type { Pace } from './pace.js';
 import type { RowMemory } from './row-memory.js';
@@ -95,7 +96,9 @@ interface BucketLayer {
 /** Rows in memory that are on their way into the engine. */
 export class Layer {
   readonly buckets = new Map<BucketId, BucketLayer>();
-  /** Number of rows that were ever added. */
+  /** Null if no row of the layer has bypassed the cache. */
+  loaded: LoadedRows | null = null;
+  /** Number of rows that were ever added, including the loaded ones. */
   added = 0;
   /** Size of the rows in memory. */
   bytes = 0;
@@ -115,7 +118,7 @@ export class Layer {
   }
 
   get empty(): boolean {
-    return this.buckets.size === 0;
+    return this.buckets.size === 0 && this.loaded === null;
   }
 
   add(bucket: BucketId, place: RowPlace, bytes: number, valueBytes = 0): void {

@@ -38,6 +38,8 @@ export class RowLoader {
     private readonly values: ValueFiles,
     private readonly memory: RowMemory,
     private readonly rowKeyOf: (bucket: BucketId, key: Key) => Buffer,
+    /** Returns a row that has bypassed memory, and may not be in LevelDB yet. */
+    private readonly loadedRow: (rowKey: Buffer) => Buffer | undefined,
   ) {}
 
   /** Returns the row of a key that is not in memory. `isHead`: its link will not be followed. */
@@ -47,7 +49,7 @@ export class RowLoader {
     if (link !== undefined) return link;
     this.misses += 1;
     const beganMs = performance.now();
-    const row = this.database.getSync(rowKey);
+    const row = this.loadedRow(rowKey) ?? this.database.getSync(rowKey);
     this.values.reads.onBlocked(beganMs);
     return row;
   }
@@ -136,7 +138,7 @@ export class RowLoader {
   /** Holds no value file. If garbage collection moves the value meanwhile, the read fails. */
   private async read(rowKey: Buffer, isHead: boolean) {
     this.misses += 1;
-    const row = await this.database.get(rowKey);
+    const row = this.loadedRow(rowKey) ?? (await this.database.get(rowKey));
     const link = row === undefined || isHead ? null : linkIn(rowKey, row);
     const entry = link === null ? undefined : await this.values.fetch(link);
     return { row, record: row && this.values.decode(rowKey, row, isHead, entry) };

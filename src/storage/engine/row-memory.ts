@@ -8,6 +8,7 @@ import { headOfValue } from '../../core/records/value-head.js';
 import { type KeptWrite, PREFETCHED } from '../../core/protocol/outbox.js';
 import { BufferView } from '../codec/bytes.js';
 import { KeyHash } from './key-hash.js';
+import { NewKeys } from './new-keys.js';
 import { NOWHERE, type RowPlace, PlaceTable } from './place-table.js';
 import { BUCKETS } from './rows.js';
 
@@ -83,7 +84,7 @@ const MOST_VISITED = 2 ** 18;
  * Which records of a bucket may be in LevelDB but not in memory: none, only evicted ones, or any.
  */
 const Missing = { None: 0, Evicted: 1, Any: 2 } as const;
-/** Size of the Bloom filter of evicted records, as a fraction of the memory limit. */
+/** Size of each Bloom filter of keys, as a fraction of the memory limit. */
 const FILTER_PART = 1 / 64;
 
 /** Up to this number of words, a loop copies faster than `TypedArray.set`. */
@@ -168,6 +169,7 @@ export class RowMemory {
    * saves fewer reads.
    */
   private readonly evicted: Uint8Array;
+  readonly newKeys: NewKeys;
   /**
    * The keys of the last `prefetch`, their hashes, and the index of the key that is probably looked
    * up next.
@@ -192,6 +194,7 @@ export class RowMemory {
     private readonly segmentCells = SEGMENT_CELLS,
   ) {
     this.evicted = new Uint8Array(1 + Math.floor(limitBytes * FILTER_PART));
+    this.newKeys = new NewKeys(this.evicted.length);
     this.grow(1);
   }
 
@@ -232,6 +235,7 @@ export class RowMemory {
     for (let at = 0; at < length; at += 1) bytes[start + at] = key.charCodeAt(at);
     this.fill(place, value, version);
     this.tableOf(hash).add(hash, place);
+    this.newKeys.onAdded(bucket, hash);
     return place;
   }
 
@@ -328,9 +332,20 @@ export class RowMemory {
     this.moment += 1;
     this.cleared[bucket] = this.moment;
     this.missing[bucket] = Missing.None;
+    this.newKeys.end(bucket);
     // Makes the eviction sweep run another round before the memory grows, so that the space of the
     // invalidated rows is reused.
     this.roundBytes = this.bytes;
+  }
+
+  /**
+   * True if a row of the key may bypass memory, because the key is new. The caller must then load
+   * it into LevelDB.
+   */
+  bypasses(bucket: BucketId, key: Key): boolean {
+    if (!this.newKeys.take(bucket, key, this.hashOf(key))) return false;
+    this.lacks(bucket);
+    return true;
   }
 
   /** True if the engine may have a record of the key that is not in memory. */

@@ -1,11 +1,11 @@
-import type { Buffer } from 'node:buffer';
+import { Buffer } from 'node:buffer';
 
 import type { Iterator, IteratorOptions } from 'classic-level';
 
-import { BufferView } from '../codec/bytes.js';
 import type { Database } from './open.js';
+import { type KeyedRow, rowsIn } from './packed-rows.js';
 
-export type KeyedRow = readonly [rowKey: Buffer, row: Buffer];
+const NO_ROWS = Buffer.alloc(0);
 
 /** An iterator that takes one buffer from LevelDB for each page, instead of two for each row. */
 export class RowPages {
@@ -21,8 +21,13 @@ export class RowPages {
    * memory of its whole page.
    */
   async nextv(size: number): Promise<KeyedRow[]> {
-    const entries = await this.iterator.nextv(size);
-    return entries.length > 0 ? rowsIn(entries[0]![1]) : entries;
+    return rowsIn(await this.nextPage(size));
+  }
+
+  /** Like `nextv`, but leaves the rows packed. */
+  async nextPage(size: number): Promise<Buffer> {
+    const [entry] = await this.iterator.nextv(size);
+    return entry?.[1] ?? NO_ROWS;
   }
 
   seek(rowKey: Buffer): void {
@@ -32,19 +37,4 @@ export class RowPages {
   close(): Promise<void> {
     return this.iterator.close();
   }
-}
-
-/** Each key and each row follows its length: 32 bits, little-endian. */
-function rowsIn(page: Buffer): KeyedRow[] {
-  const { buffer, byteOffset } = page;
-  const part = (from: number, to: number): Buffer =>
-    new BufferView(buffer, byteOffset + from, to - from);
-  const rows: KeyedRow[] = [];
-  for (let at = 0; at < page.length;) {
-    const keyEnd = at + 4 + page.readUInt32LE(at);
-    const end = keyEnd + 4 + page.readUInt32LE(keyEnd);
-    rows.push([part(at + 4, keyEnd), part(keyEnd + 4, end)]);
-    at = end;
-  }
-  return rows;
 }

@@ -18,6 +18,8 @@ import { damaged, damageOf } from '../storage-error.js';
  * The records of all buckets are in one key order (docs/decisions/0027). The key of a record's row
  * is its section (1 byte), the escaped key, a zero, the bucket (2) and its edition (3). Escaping
  * turns the bytes 0 and 1 into 1 1 and 1 2, so the zero sorts a key before all keys that it begins.
+ *
+ * Servers send each other the rows of small records, so a change of those needs a protocol version.
  */
 
 /** First byte of a row's key. */
@@ -170,15 +172,33 @@ function rangeOf(prefix: string): RowRange {
   return { gte: Buffer.from(prefix), lt: Buffer.from(next) };
 }
 
-/** Returns the bucket of a record's row, or of a `voidKey`. */
-export function bucketOf(rowKey: Buffer): BucketId {
-  const { length } = rowKey;
-  return (rowKey[length - 5]! << 8) | rowKey[length - 4]!;
+/** Returns the bucket of a record's row, or of a `voidKey`. The key ends at `end`. */
+export function bucketOf(rowKey: Buffer, end = rowKey.length): BucketId {
+  return (rowKey[end - 5]! << 8) | rowKey[end - 4]!;
 }
 
-export function editionOf(rowKey: Buffer): number {
-  const { length } = rowKey;
-  return (rowKey[length - 3]! << 16) | (rowKey[length - 2]! << 8) | rowKey[length - 1]!;
+export function editionOf(rowKey: Buffer, end = rowKey.length): number {
+  return (rowKey[end - 3]! << 16) | (rowKey[end - 2]! << 8) | rowKey[end - 1]!;
+}
+
+/** Moves an intact row to another edition of its bucket, in place. */
+export function setEdition(rowKey: Buffer, row: Buffer, edition: number): void {
+  if (editionOf(rowKey) === edition) return;
+  rowKey.writeUIntBE(edition, rowKey.length - 3, 3);
+  sealed(rowKey, row);
+}
+
+/** True if any bytes are the intact row of a strong record, as `encodeRecord` makes it. */
+export function isRecordRow(rowKey: Buffer, row: Buffer): boolean {
+  const end = rowKey.length - TAIL_BYTES;
+  if (end < 1 || end > unescaped.length || rowKey[end] !== 0) return false;
+  if (rowKey[0] !== STRONG || isCausalStore(bucketOf(rowKey))) return false;
+  for (let at = 1; at < end; at += 1) {
+    if (rowKey[at]! > ESCAPE) continue;
+    if (rowKey[at] !== ESCAPE || (rowKey[++at] !== 1 && rowKey[at] !== 2)) return false;
+  }
+  if (row.length < RECORD_VALUE_HEADER || mayBeLink(row)) return false;
+  return Number.isSafeInteger(readNumber(row, 4)) && isIntact(rowKey, row);
 }
 
 /** Reused by `keyOf`. */
@@ -262,9 +282,14 @@ export function encodeLink(rowKey: Buffer, link: Link): Buffer {
   return sealed(rowKey, row);
 }
 
+/** True if the row of a record, which begins at `start`, has the mark of a link. */
+export function mayBeLink(row: Buffer, start = 0): boolean {
+  return row[start + 4]! >= 0x80;
+}
+
 /** Returns null if the row of a record is no link, or damaged. */
 export function linkIn(rowKey: Buffer, row: Buffer): Link | null {
-  if (row.length < LINK_BYTES || row[4]! < 0x80 || !isIntact(rowKey, row)) return null;
+  if (row.length < LINK_BYTES || !mayBeLink(row) || !isIntact(rowKey, row)) return null;
   return {
     version: Math.abs(readNumber(row, 4)),
     file: row.readUIntBE(12, 6),
@@ -287,11 +312,21 @@ export function damagedKey(bucket: BucketId, key: Key): DamagedBucket {
 /** Throws DamagedBucket. */
 export function decodeRecord(rowKey: Buffer, row: Buffer): StoredRecord {
   if (!isIntact(rowKey, row)) throw damagedRecord(rowKey);
+  return decodeIntact(rowKey, row);
+}
+
+export function decodeIntact(rowKey: Buffer, row: Buffer): StoredRecord {
   return {
     key: keyOf(rowKey),
-    value: row.subarray(RECORD_VALUE_HEADER),
+    value: after(row, RECORD_VALUE_HEADER),
     version: readNumber(row, 4),
   };
+}
+
+/** Like `subarray`, but faster. */
+function after({ buffer, byteOffset, length }: Buffer, start: number): Buffer {
+  const skipped = Math.min(start, length);
+  return new BufferView(buffer, byteOffset + skipped, length - skipped);
 }
 
 /** Stored counts of an edition of a bucket. */
@@ -354,7 +389,7 @@ function verify(rowKey: Buffer, row: Buffer): void {
 }
 
 function rowChecksum(rowKey: Buffer, row: Buffer): number {
-  return crc32(row.subarray(4), crc32(rowKey));
+  return crc32(after(row, 4), crc32(rowKey));
 }
 
 function describe(rowKey: Buffer): string {

@@ -13,7 +13,8 @@ import type { ValueFiles } from './value-files.js';
 import type { NewerRecords } from './layer.js';
 import type { Database } from './open.js';
 import { bucketOf, damagedKey, editionOf, keyOf, linkIn, rowRange } from './rows.js';
-import { type KeyedRow, RowPages } from './row-pages.js';
+import type { KeyedRow } from './packed-rows.js';
+import { RowPages } from './row-pages.js';
 import type { RowIterator, SharedReads } from './shared-reads.js';
 import { sized } from '../test-sizes.js';
 

@@ -1,7 +1,8 @@
 import type { Buffer } from 'node:buffer';
 
 import type { Database } from './open.js';
-import { type KeyedRow, RowPages } from './row-pages.js';
+import type { KeyedRow } from './packed-rows.js';
+import { RowPages } from './row-pages.js';
 
 export interface RowIterator {
   nextv(size: number): Promise<KeyedRow[]>;

@@ -22,6 +22,7 @@ import type { ValueFiles } from './value-files.js';
 import { RowBatch } from './row-batch.js';
 import { RowPages } from './row-pages.js';
 import type { Layer } from './layer.js';
+import type { LoadedRows } from './loaded-rows.js';
 import { ClearedBuckets, type ClearingCallbacks } from './cleared-buckets.js';
 import { Pace, pauseInWriting } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
@@ -129,7 +130,9 @@ export class StoredRows {
    */
   async drain(layer: Layer, isAwaited: () => boolean): Promise<void> {
     const pace = new Pace((tookMs) => (isAwaited() ? 0 : pauseInWriting(tookMs)));
-    await this.voidRows(layer);
+    // A bucket gets no loaded rows after it was cleared in the same layer, so these come first.
+    if (layer.loaded !== null) await this.load(layer.loaded);
+    await this.voidRows(Array.from(layer.buckets.keys()).filter((one) => layer.isCleared(one)));
     let batch = new RowBatch(this.database, this.values);
     let rows = 0;
     for (const [bucket, { rows: places }] of layer.buckets) {
@@ -148,6 +151,17 @@ export class StoredRows {
       this.putCounts(batch, bucket, changed);
     }
     await batch.write();
+  }
+
+  /** Installs the tables of these rows, together with the counts of their buckets. */
+  private async load(loaded: LoadedRows): Promise<void> {
+    await this.voidRows([]);
+    const batch = new RowBatch(this.database, this.values);
+    for (const [bucket, added] of loaded.counts) {
+      this.countsOf(bucket).correct(new BucketCounts(), added, true);
+      this.putCounts(batch, bucket, added.spaces.keys());
+    }
+    await this.database.commit(batch.batch, loaded.pages);
   }
 
   /**
@@ -194,18 +208,20 @@ export class StoredRows {
     return counts;
   }
 
-  /** Marks the rows of cleared buckets as void, durably, so that a later start ignores them. */
-  private async voidRows({ buckets }: Layer): Promise<void> {
-    const cleared = [...buckets]
-      .filter(([bucket, part]) => part.cleared && this.has(bucket))
-      .map(
-        ([bucket]) => [bucket, new BucketCounts((this.edition(bucket) + 1) % EDITIONS)] as const,
-      );
+  /**
+   * Marks the rows of cleared buckets as void, durably, so that a later start ignores them. A bucket
+   * whose records were all deleted gets a new edition, too, because `NewKeys` needs one without
+   * tombstones.
+   */
+  private async voidRows(buckets: readonly BucketId[]): Promise<void> {
+    const cleared = buckets
+      .filter((bucket) => this.counts.has(bucket))
+      .map((bucket) => [bucket, new BucketCounts((this.edition(bucket) + 1) % EDITIONS)] as const);
     if (cleared.length === 0 && !this.needsLogEnd) return;
     this.needsLogEnd = false;
     const marks = cleared.flatMap(([bucket, counts]) => {
       const key = voidKey(bucket, this.edition(bucket));
-      return [countsRow(bucket, counts), { key, value: key }];
+      return [countsRow(bucket, counts), ...(this.has(bucket) ? [{ key, value: key }] : [])];
     });
     // If the disk lost the end of the log, which records that the buckets were dropped, they would
     // seem to be complete. Storing the end of the log prevents a start in that state.

@@ -30,6 +30,7 @@ import type { Prng } from '../checkers/prng.js';
 import { type Settings } from './settings.js';
 import { digestOf, type SimulatedStore } from './store.js';
 import type { Watch } from './watch.js';
+import { withoutLastRow } from './raw-rows.js';
 
 /** A tick comes up to this much before or after its time. */
 const TICK_ERROR_MS = 10;
@@ -62,6 +63,7 @@ export interface ProcessSabotage {
 /** Kinds of `Coverage` that show that long reads are divided. */
 export const PARTS = {
   page: 'page of a copy before another one',
+  rows: 'page of a copy with stored rows',
   scrub: 'later step of the scrub',
   repeated: 'repeated step of the scrub',
   pass: 'later part of a check',
@@ -277,6 +279,8 @@ export class ServerProcess implements Outbox {
       this.permissions?.emitted(message.log, message.run?.entries ?? []);
     }
     if (message.type === 'copyPage' && message.hasNext) this.world.coverage.count(PARTS.page);
+    if (message.type === 'copyPage' && message.rows.length > 0)
+      this.world.coverage.count(PARTS.rows);
     const arriving = this.shortened(this.world.codec.peer(message));
     this.world.toServer(this.node, to, message.type, (process) => {
       process.receive(this.machine.self, arriving, this.start);
@@ -287,10 +291,9 @@ export class ServerProcess implements Outbox {
   private shortened(message: PeerMessage): PeerMessage {
     const { shortChunks } = this.world;
     if (shortChunks === 0 || message.type !== 'copyPage') return message;
-    const { records } = message;
-    if (records.length === 0 || !this.random.chance(shortChunks)) return message;
-    const short = records.slice(0, -1);
-    return { ...message, records: short };
+    const { records, rows } = message;
+    if (records.length + rows.length === 0 || !this.random.chance(shortChunks)) return message;
+    return { ...message, records: records.slice(0, -1), rows: withoutLastRow(rows) };
   }
 
   persist(record: LogRecord): void {

@@ -7,6 +7,7 @@ import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
 import { recordHash } from '../../core/common/keyed-hash.js';
 import { isCausalStore, isStoredAsLost } from '../../core/protocol/causal-record.js';
 import {
+  type CopiedRecord,
   DamagedBucket,
   damageMark,
   type Digested,
@@ -19,12 +20,14 @@ import {
   type PageRequest,
   type RecordCounts,
   type ScanPage,
+  type ServerStore,
   type StateStore,
 } from '../../core/protocol/outbox.js';
 import { earlierEnd, isBefore } from '../../core/records/range-lists.js';
 import { headOfValue } from '../../core/records/value-head.js';
 import { isUserKey, namespaceOf } from '../../core/view/namespace.js';
 import type { Prng } from '../checkers/prng.js';
+import { rawPage, recordsIn } from './raw-rows.js';
 import { type ColdReads, RowCache } from './row-cache.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -148,7 +151,7 @@ function copyAll(records: Records): Records {
  * The state store of one server. Reads return every write at once; the disk lags behind and applies
  * writes in order. A crash keeps flushed writes and any number of the oldest later ones.
  */
-export class SimulatedStore implements StateStore {
+export class SimulatedStore implements ServerStore {
   readonly isStarting = false;
   private live: Records = new Map();
   private disk: Records = new Map();
@@ -218,6 +221,22 @@ export class SimulatedStore implements StateStore {
     return version;
   }
 
+  beginCopy(buckets: readonly BucketId[]): void {
+    const isEmpty = buckets.every((bucket) => this.counts(bucket).records === 0);
+    assert(isEmpty, 'only empty buckets are announced for loads');
+  }
+
+  endCopy(): void {
+    // A load is a put here.
+  }
+
+  readonly recordsIn = recordsIn;
+
+  load(_: number, records: readonly CopiedRecord[]): number {
+    for (const { bucket, ...record } of records) this.put(bucket, record);
+    return records.length;
+  }
+
   append(bucket: BucketId, record: StoredRecord): void {
     const { key, value, version } = record;
     const before = this.get(bucket, key);
@@ -281,7 +300,9 @@ export class SimulatedStore implements StateStore {
       return near.map((key) => ({ bucket, key }));
     });
     found.sort((left, right) => inOrder(left.key, right.key) * (isReverse ? -1 : 1));
-    return pageOf({ get: (bucket, key) => this.get(bucket, key, false, null) }, found, request);
+    const page = pageOf({ get: (one, key) => this.get(one, key, false, null) }, found, request);
+    if (request.isRaw !== true) return page;
+    return rawPage(page, (key) => found.find((one) => one.key === key)!.bucket);
   }
 
   /** Returns the key of the `rows`th row of other buckets that a scan passes, if there is one. */

@@ -145,6 +145,35 @@ describe('the pages of one request', () => {
   });
 });
 
+describe('stored rows', () => {
+  function withRows(protocol: number, damaged: readonly string[] = []): Move {
+    const move = new Move();
+    const { cluster } = move;
+    for (const node of cluster.nodes.values()) node.store.sendsRows = true;
+    for (const key of damaged) cluster.node(3).store.damaged.add(key);
+    const view = viewOf(2, rowOf(2, [1, 2, 3], TARGET), [1, 2, 3, 4]);
+    cluster.adopt({ ...view, parameters: { ...view.parameters, protocol } });
+    cluster.pass(10_000);
+    expect(move.isProposed(4)).toBe(true);
+    expect(move.recordsOn(4)).toEqual(move.recordsOn(1));
+    expect(cluster.node(4).store.copied.size).toBe(0);
+    return move;
+  }
+
+  test.each([
+    [1, RECORDS],
+    [2, 0],
+  ])('C1: are sent from protocol version 2 on: version %i', (protocol, records) => {
+    expect(withRows(protocol).sent).toHaveLength(records);
+  });
+
+  test('D7: that are damaged are not stored, and their donor repairs them', () => {
+    const { cluster, pages } = withRows(2, ['k10']);
+    expect(cluster.node(3).store.damaged.size).toBe(0);
+    expect(pages.at(-1)!.rows.length).toBeGreaterThan(0);
+  });
+});
+
 describe('a copy that has begun', () => {
   test.each<[string, (move: Move) => void]>([
     ['a new epoch', (move) => move.adopt(rowOf(3, [1, 2], TARGET))],

@@ -288,6 +288,55 @@ test('a cluster under load is upgraded, goes back, is upgraded again and finaliz
   expect(readFileSync(auditLog, 'utf8')).toMatch(/FinalizeUpgrade.*protocol version 2 is active/);
 });
 
+test('records move between the builds, and the former one opens loaded tables', async () => {
+  const site = new Installation(FORMER);
+  const { cluster } = site;
+  await cluster.start(3);
+  await cluster.settled(3);
+  const client = await formerClientOf(cluster);
+  await client.admin.namespaces.create('named', { kind: 'hashed' });
+  const spaces = [client.text(), client.namespace('named').text()];
+  const wanted = Array.from({ length: 5000 }, (_, at) => {
+    return { key: `key ${10_000 + at}`, value: String(at).repeat(at % 100 === 0 ? 2000 : 20) };
+  });
+  for (const space of spaces) {
+    for (let at = 0; at < wanted.length; at += 100) await space.setr(wanted.slice(at, at + 100));
+  }
+  const replaceAll = async (build: string): Promise<void> => {
+    site.install(build);
+    for (const former of cluster.servers.filter(({ alive }) => alive)) {
+      await cluster.addServer();
+      await cluster.settled(4, WAIT_MS);
+      const { id } = former.ports!;
+      await client.admin.servers.drain(id);
+      await cluster.drained(id, WAIT_MS);
+      await former.stop();
+      await cluster.settled(3, WAIT_MS);
+    }
+  };
+  const expectAll = async (): Promise<void> => {
+    for (const space of spaces) {
+      const found = await Array.fromAsync(space.scan(), ({ key, value }) => ({ key, value }));
+      expect(found).toEqual(wanted);
+    }
+    const { members } = await cluster.settled(3, WAIT_MS);
+    const held = members.map(({ records }) => records).filter((records) => records > 0);
+    expect(held).toEqual([10_000, 10_000, 10_000]);
+  };
+  await replaceAll(OWN);
+  await expectAll();
+  await replaceAll(FORMER);
+  await expectAll();
+  await replaceAll(OWN);
+  // After a kill, the counts of a load are in no write-ahead file.
+  const loaded = cluster.servers.filter(({ alive }) => alive);
+  for (const server of loaded) {
+    await server.kill();
+    await site.restart(server, FORMER);
+  }
+  await expectAll();
+});
+
 test('builds that are too far apart refuse each other by name, and change nothing', async () => {
   const site = new Installation(FORMER);
   const { cluster } = site;

@@ -1,5 +1,6 @@
 // One process of `storageAgainstModel`. It recovers the storage, compares it with the model, and
 // then writes and reads until it is killed or told to close.
+import { Buffer } from 'node:buffer';
 import { once } from 'node:events';
 import process from 'node:process';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -8,6 +9,10 @@ import type { Sequence } from '../../../core/common/ids.js';
 import { Entry, EntryKind } from '../../../core/protocol/entry.js';
 import { EntryRun } from '../../../core/protocol/entry-run.js';
 import type { ReplicaMeta } from '../../../core/protocol/messages.js';
+import type { CopiedRecord } from '../../../core/protocol/outbox.js';
+import { packed } from '../../../storage/engine/packed-rows.js';
+import { encodeRecord, recordKey } from '../../../storage/engine/rows.js';
+import { LARGE_BYTES } from '../../../storage/engine/value-entries.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../../../storage/storage.js';
 import { type Counted, Coverage } from '../../checkers/coverage.js';
 import { Prng } from '../../checkers/prng.js';
@@ -55,8 +60,39 @@ function simulateSlowDisk(): void {
   });
 }
 
+/** Buckets that were emptied by deletes have tombstones, which must not hide loaded rows. */
+function beginCopy({ key }: Write): void {
+  const [, buckets] = model.copyOf(key);
+  if (random.chance(0.5)) for (const bucket of buckets) engine.clear(bucket);
+  for (const one of model.keys) {
+    if (buckets.includes(model.bucketOf(one))) engine.remove(model.bucketOf(one), one);
+  }
+  engine.beginCopy(buckets);
+}
+
+/** Returns the records as they arrive from a donor that sends rows, of any edition. */
+function sentAsRows(records: readonly CopiedRecord[]): CopiedRecord[] {
+  const large = records.filter(({ value }) => value.length >= LARGE_BYTES);
+  const rows = records
+    .filter((record) => !large.includes(record))
+    .map(({ bucket, key, value, version }) => {
+      const rowKey = recordKey(bucket, random.whole(0, 3), key);
+      return [rowKey, Buffer.from(encodeRecord(rowKey, value, version))] as const;
+    });
+  return [...engine.recordsIn(packed(rows))!, ...large];
+}
+
+function load(write: Write): void {
+  const { records } = model.pageOf(write);
+  const [copy] = model.copyOf(write.key);
+  const loaded = engine.load(copy, random.chance(0.5) ? records : sentAsRows(records));
+  if (loaded > 0) coverage.count('page that bypassed the cache');
+}
+
 /** Returns the version that a put has replaced. */
 function applyToEngine(write: Write): number | void {
+  if (write.kind === 'begin') return beginCopy(write);
+  if (write.kind === 'load') return load(write);
   const bucket = model.bucketOf(write.key);
   if (write.kind === 'remove') return engine.remove(bucket, write.key);
   return write.kind === 'clear' ? engine.clear(bucket) : engine[write.kind](bucket, write);
@@ -154,6 +190,7 @@ await Promise.all([
   repeat(20, () => storage.checkpointDue && checkpoint()),
   ...[20, 50, 50].map((mostMs) => repeat(mostMs, () => readers.fetch())),
   repeat(40, () => readers.scan()),
+  repeat(100, () => readers.rawScan()),
   repeat(300, () => readers.counts()),
   repeat(300, () => readers.snapshot()),
   repeat(500, () => readers.digest()),

@@ -79,6 +79,23 @@ export class Readers {
     await Promise.all([read(this.buckets()), read(this.buckets())]);
   }
 
+  /** Reads a page as a donor does, and decodes it as a learner does. */
+  async rawScan(): Promise<void> {
+    const { engine, random } = this;
+    const limits = { rows: random.pick([1, 20, 1000]), isBulk: true, passesDamage: true };
+    const request = { ...this.page(), ...limits, buckets: this.buckets(), isRaw: true };
+    const wanted = this.model.listOf(request.buckets, request.start, request.end);
+    const page = await engine.scan(request);
+    const rows = engine.recordsIn(page.rows?.bytes ?? new Uint8Array())!;
+    const records = [...rows, ...page.records].toSorted((a, b) => (a.key < b.key ? -1 : 1));
+    const end = endOfPage(page, request);
+    const covered = wanted.filter(({ key }) => isBefore(key, end));
+    expect('the count of a raw page', rows.length, page.rows?.count ?? 0);
+    expect('the progress of a raw page', String(isBefore(request.start, end)), 'true');
+    comparePage('a raw page', { records, more: false }, covered);
+    if (rows.length > 0) this.coverage.count('raw page');
+  }
+
   /** Keeps a snapshot while writes continue, as a backup does, and reads all of it. */
   async snapshot(): Promise<void> {
     const { engine, model, random } = this;

@@ -16,6 +16,7 @@ const WRITES = { least: 500, most: 5000 } as const;
 const HUNG_MS = 120_000;
 const REACHED = ['put', 'append', 'remove', 'clear', 'checkpoint', 'reclaiming', 'scan', 'fetch'];
 const ALSO_REACHED = ['snapshot', 'scrub', 'entry of the log', 'compaction', 'cache miss'];
+const OF_COPIES = ['page that bypassed the cache', 'raw page'];
 
 export interface StorageOptions {
   readonly seed: number;
@@ -34,7 +35,7 @@ export async function storageAgainstModel(
   options: StorageOptions,
   say: (line: string) => void,
 ): Promise<void> {
-  coverage.expect(...REACHED, ...ALSO_REACHED);
+  coverage.expect(...REACHED, ...ALSO_REACHED, ...OF_COPIES);
   const endMs = performance.now() + 1000 * options.seconds;
   const last = options.seed + options.seeds - 1;
   for (let seed = options.seed; seed <= last || performance.now() < endMs; seed += 1) {
