@@ -6,7 +6,7 @@ import {
   PrepareAck,
   type RefusedBecause,
 } from '../core/protocol/messages.js';
-import { fromBinary, required, toBinary } from './binary.js';
+import { asBuffer, fromBinary, required, toBinary } from './binary.js';
 import * as causal from './convert-causal.js';
 import {
   entryFromWire,
@@ -129,7 +129,7 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
         start: fromBinary(rest.start),
         end: fromBinary(end),
         matches: Buffer.from(rest.matches),
-        rows: Buffer.from(rest.rows),
+        rows: asBuffer(rest.rows),
         damaged: rest.damaged.map(recordToWire),
         records: records.map(recordToWire),
       };

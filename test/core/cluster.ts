@@ -113,7 +113,8 @@ export class MapStore implements ServerStore {
   }
 
   load(_: number, records: readonly CopiedRecord[]): number {
-    for (const { bucket, ...record } of records) this.put(bucket, record);
+    for (const { bucket, key, value, version } of records)
+      this.put(bucket, { key, value, version });
     return records.filter(({ bucket }) => this.copied.has(bucket)).length;
   }
 

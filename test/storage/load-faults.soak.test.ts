@@ -18,6 +18,7 @@ const [LOADS, ROWS] = [12, 40];
 const SCRIPT = `
   import { randomBytes } from 'node:crypto';
   import { writeSync } from 'node:fs';
+  import { copiedRecord } from './dist/core/protocol/outbox.js';
   import { BatchMark } from './dist/storage/engine/batch-mark.js';
   import { DEFAULT_ENGINE_SETTINGS, Engine } from './dist/storage/engine/engine.js';
   const [path, growth] = process.argv.slice(1);
@@ -27,9 +28,8 @@ const SCRIPT = `
   writeSync(1, 'durable\\n');
   try {
     for (let load = 1; load <= ${LOADS}; load += 1) {
-      const records = Array.from({ length: ${ROWS} }, (_, at) => ({
-        bucket: at % 2, key: String(10000 + 100 * load + at), version: load,
-        value: randomBytes(20 + growth * load),
+      const records = Array.from({ length: ${ROWS} }, (_, at) => copiedRecord(at % 2, {
+        key: String(10000 + 100 * load + at), version: load, value: randomBytes(20 + growth * load),
       }));
       for (const bucket of [0, 1]) engine.load(bucket, records.filter((one) => one.bucket === bucket));
       engine.put(2, { key: 'live', value: randomBytes(8), version: load });

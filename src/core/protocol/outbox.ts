@@ -170,8 +170,11 @@ export function damageMark(key: Key, fingerprint = 0): StoredRecord {
   return { key, value: Uint8Array.from(bytes), version: 0 };
 }
 
+/** Most bytes in the value of a `damageMark`. */
+export const MARK_BYTES = 4;
+
 export function isDamageMark({ version, value }: StoredRecord): boolean {
-  return version === 0 && value.length <= 4;
+  return version === 0 && value.length <= MARK_BYTES;
 }
 
 export function fingerprintIn(mark: StoredRecord): number {
@@ -237,6 +240,15 @@ export interface ScanPage {
 /** A record that another server has sent. */
 export interface CopiedRecord extends StoredRecord {
   readonly bucket: BucketId;
+  /** The length of `value`, which may be costly to get. */
+  readonly valueBytes: number;
+}
+
+export function copiedRecord(
+  bucket: BucketId,
+  { key, value, version }: StoredRecord,
+): CopiedRecord {
+  return { bucket, key, value, version, valueBytes: value.length };
 }
 
 /** Returns the end of the part of `range` that a forward page covers. */
@@ -420,8 +432,8 @@ export interface ServerStore extends StateStore {
   /** Decodes the `rows` of a page. Returns null unless all of them are intact. */
   recordsIn(rows: Uint8Array): readonly CopiedRecord[] | null;
   /**
-   * Has the effect of a `put` of each strong record. It is far cheaper for small records of new keys
-   * after `beginCopy`, if the keys of one `copy` ascend. Returns the number of such records.
+   * Has the effect of a `put` of each strong record. It is far cheaper for small records of new
+   * keys after `beginCopy`, if the keys of one `copy` ascend. Returns the number of such records.
    */
   load(copy: number, records: readonly CopiedRecord[]): number;
 }

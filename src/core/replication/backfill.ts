@@ -4,6 +4,7 @@ import type { StoredRecord } from '../common/operation.js';
 import type { CopyPage, CopyPosition, CopyRequest } from '../protocol/messages.js';
 import {
   type CopiedRecord,
+  copiedRecord,
   DamagedBucket,
   damageMark,
   endOfPage,
@@ -217,10 +218,10 @@ export class Backfill {
       pass.doubtedUpTo = received.end;
       return this.release(pass);
     }
-    const records = received.records.map(({ key, value, version }) => {
-      return { bucket: pass.first.bucketInPool(key), key, value, version };
-    });
-    const page = { ...received, matches, records: [...rows, ...records] };
+    const records = received.records.map((one) =>
+      copiedRecord(pass.first.bucketInPool(one.key), one),
+    );
+    const page = { ...received, matches, records: rows.concat(records) };
     if (!this.isWhole(pass, page)) return this.fail(pass);
     this.apply(pass, page, rows.length);
     pending.left -= 1;
@@ -430,7 +431,7 @@ export class Backfill {
     let bytes = 0;
     for (const record of records) {
       const { received } = byBucket.get(record.bucket)!;
-      const size = record.key.length + record.value.length;
+      const size = record.key.length + record.valueBytes;
       if (gone.size > 0) gone.delete(record.key);
       received.records += 1;
       received.bytes += size;

@@ -48,13 +48,14 @@ export class Donor {
     private readonly mayLackRows: (buckets: readonly BucketId[]) => boolean,
   ) {}
 
-  onRequest(from: Ordinal, request: CopyRequest): void {
+  /** `known`: the buckets of the page before. The store caches what it needs for that list. */
+  onRequest(from: Ordinal, request: CopyRequest, known?: readonly BucketId[]): void {
     const { host } = this;
     const { id, positions, start, end, bytes, keys } = request;
     const [repaired] = request.buckets;
     const isRepair = repaired !== undefined;
     const states = new Set(positions.flatMap((position) => this.stateAt(position, isRepair) ?? []));
-    const all = Array.from(states).flatMap((state) => state.buckets);
+    const all = known ?? Array.from(states).flatMap((state) => state.buckets);
     // After a crash or a backfill, records may have effects of entries that are not applied yet.
     const [{ last: sequence } = { last: 0 }] = states;
     const answer = (page: ScanPage | null): void => {
@@ -65,7 +66,7 @@ export class Donor {
       const mayContinue = !body.isRefused && body.damaged.length === 0 && !isRepair;
       const hasNext = mayContinue && body.end !== end && totalBytes >= bytes;
       host.peers.send(from, { type: 'copyPage', id, start, hasNext, sequence, ...body });
-      if (hasNext) this.onRequest(from, { ...request, start: body.end, totalBytes });
+      if (hasNext) this.onRequest(from, { ...request, start: body.end, totalBytes }, all);
     };
     const isHeld = states.size === positions.length && (!isRepair || all.includes(repaired));
     const hasKeys = isRepair && keys.length > 0;

@@ -46,9 +46,9 @@ import { Digest } from './digest.js';
 import { Merge, pageOf, type Source } from './scan.js';
 import { SharedReads } from './shared-reads.js';
 import { inKeyOrder, Layer, recordsOf, SORTED_AT_ONCE } from './layer.js';
-import { LoadedRows, recordsIn, rowOfCopied } from './loaded-rows.js';
-import type { KeyedRow } from './packed-rows.js';
-import { rawPageOf } from './raw-scan.js';
+import { LoadedRows } from './loaded-rows.js';
+import { recordsIn, rowsOfCopied } from './received-rows.js';
+import { rawPageOf, rawRowsOf } from './raw-scan.js';
 import { LARGE_BYTES } from './value-entries.js';
 import { Housekeeping, TurnQueue } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
@@ -137,9 +137,6 @@ const MANY_DELETES = sized('layerDeletes', 4096);
  * would usually be wasted work.
  */
 const BULK_FROM_LAYERS = 1 / 8;
-
-/** A raw page reads at most this many rows of any bucket for each record that would fill it. */
-const RAW_ROWS_PER_RECORD = 4;
 
 const TABLE_BYTES = sized('table', 4 * 1024 * 1024);
 const BLOCK_BYTES = sized('block', 4096);
@@ -442,28 +439,30 @@ export class Engine implements ServerStore {
 
   load(copy: number, records: readonly CopiedRecord[]): number {
     const { active } = this;
-    const rows: KeyedRow[] = [];
+    const loaded: CopiedRecord[] = [];
     const others: CopiedRecord[] = [];
     let last = '';
     for (const record of records) {
-      const { bucket, key, value } = record;
-      const fits = key > last && value.length < LARGE_BYTES && !this.isCleared(bucket);
+      const { bucket, key, valueBytes } = record;
+      const fits = key > last && valueBytes < LARGE_BYTES && !this.isCleared(bucket);
       if (!fits || !this.memory.bypasses(bucket, key)) {
         others.push(record);
         continue;
       }
       last = key;
-      rows.push(rowOfCopied(record, this.stored.edition(bucket)));
-      (active.loaded ??= new LoadedRows()).count(bucket, key, key.length + value.length);
-      this.count(bucket, key, null, key.length + value.length);
+      loaded.push(record);
+      (active.loaded ??= new LoadedRows()).count(bucket, key, key.length + valueBytes);
+      this.count(bucket, key, null, key.length + valueBytes);
     }
-    if (rows.length > 0) {
-      active.bytes += active.loaded!.add(copy, rows);
-      active.added += rows.length;
+    if (loaded.length > 0) {
+      const rows = rowsOfCopied(loaded, this.stored);
+      active.loaded!.add(copy, rows);
+      active.bytes += rows.length;
+      active.added += loaded.length;
       this.startDrain();
     }
     for (const record of others) this.put(record.bucket, record);
-    return rows.length;
+    return loaded.length;
   }
 
   /**
@@ -612,7 +611,14 @@ export class Engine implements ServerStore {
     if (sorted !== null) await sorted;
     const part = isBulk ? BULK_FROM_LAYERS : 1;
     const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
-    const rows = request.isRaw === true ? this.rawRows(request) : 0;
+    const stored = request.isRaw === true ? this.editionsOf(request.buckets).keys() : null;
+    const rows =
+      stored === null
+        ? 0
+        : rawRowsOf(
+            request,
+            stored.map((one) => this.counts(one)),
+          );
     if (rows > 0) {
       const source = this.sourceOf(copied, MANY_DELETES);
       return rawPageOf(this.database, this.values, source, { ...request, rows });
@@ -635,17 +641,6 @@ export class Engine implements ServerStore {
       if (merge.isCut && deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
       if (page.passed !== undefined && (!merge.isCut || deletes >= MANY_DELETES)) return page;
     }
-  }
-
-  /** Returns how many rows a raw page should read; 0 if most bytes are not in such rows. */
-  private rawRows({ buckets, bytes: pageBytes, rows = Infinity }: PageRequest): number {
-    let [records, bytes] = [0, 0];
-    for (const bucket of this.editionsOf(buckets).keys()) {
-      records += this.counts(bucket).records;
-      bytes += this.counts(bucket).bytes;
-    }
-    if (bytes >= LARGE_BYTES * records) return 0;
-    return Math.min(rows, Math.ceil((RAW_ROWS_PER_RECORD * pageBytes * records) / bytes));
   }
 
   /** See `StoredRows.keys`. It includes the writes before the call. */

@@ -1,6 +1,7 @@
 import { spansOf } from '../../core/view/bucket-spans.js';
 import type { BucketId, Key } from '../../core/common/ids.js';
 import type { KeptWrite, PageRequest } from '../../core/protocol/outbox.js';
+import { beyond } from './binary-search.js';
 import type { LoadedRows } from './loaded-rows.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import type { Pace } from './pace.js';
@@ -286,15 +287,4 @@ function takeFirst<Row extends Keyed>(
   }
   if (first !== null) next[from]! += isReverse ? -1 : 1;
   return first;
-}
-
-/** Returns the index of the first row that is beyond a place; all later ones are, too. */
-export function beyond<Row>(rows: readonly Row[], isBeyond: (row: Row) => boolean): number {
-  let [low, high] = [0, rows.length];
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (isBeyond(rows[middle]!)) high = middle;
-    else low = middle + 1;
-  }
-  return low;
 }

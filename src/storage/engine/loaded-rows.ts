@@ -1,54 +1,9 @@
 import { Buffer } from 'node:buffer';
 
 import type { BucketId, Key } from '../../core/common/ids.js';
-import { type CopiedRecord, isDamageMark } from '../../core/protocol/outbox.js';
-import { BufferView } from '../codec/bytes.js';
+import { beyond } from './binary-search.js';
 import { BucketCounts } from './bucket-counts.js';
-import { compareKeyAt, type KeyedRow, packed, rowAt, rowsIn, startsIn } from './packed-rows.js';
-import {
-  bucketOf,
-  decodeIntact,
-  encodeRecord,
-  isRecordRow,
-  recordKey,
-  setEdition,
-} from './rows.js';
-import { beyond } from './layer.js';
-import { LARGE_BYTES } from './value-entries.js';
-
-/** A record that arrived as a stored row. Its value is a view of that row. */
-interface ReceivedRow extends CopiedRecord {
-  readonly stored?: KeyedRow;
-}
-
-/** See `ServerStore.recordsIn`. */
-export function recordsIn({ buffer, byteOffset, length }: Uint8Array): ReceivedRow[] | null {
-  const page = new BufferView(buffer, byteOffset, length);
-  const starts = startsIn(page);
-  if (starts.pop() !== length) return null;
-  const records: ReceivedRow[] = [];
-  for (const at of starts) {
-    const stored = rowAt(page, at);
-    const [rowKey, row] = stored;
-    if (!isRecordRow(rowKey, row)) return null;
-    const { key, value, version } = decodeIntact(rowKey, row);
-    const record = { bucket: bucketOf(rowKey), key, value, version, stored };
-    if (isDamageMark(record) || value.length >= LARGE_BYTES) return null;
-    records.push(record);
-  }
-  return records;
-}
-
-/** Returns the row of a copied record in an edition of its bucket. */
-export function rowOfCopied(record: ReceivedRow, edition: number): KeyedRow {
-  const { bucket, key, value, version, stored } = record;
-  if (stored !== undefined) {
-    setEdition(stored[0], stored[1], edition);
-    return stored;
-  }
-  const rowKey = recordKey(bucket, edition, key);
-  return [rowKey, Buffer.from(encodeRecord(rowKey, value, version))];
-}
+import { compareKeyAt, rowAt, rowsIn, startsIn } from './packed-rows.js';
 
 interface Page {
   readonly rows: Buffer<ArrayBuffer>;
@@ -81,16 +36,14 @@ export class LoadedRows {
     this.counts.getOrInsertComputed(bucket, noCounts).change(key, null, size);
   }
 
-  /** Copies rows that are in key order, and were counted. Returns their size. */
-  add(copy: number, added: readonly KeyedRow[]): number {
-    const rows = packed(added);
-    const page = { rows, last: rows.length - packed(added.slice(-1)).length, starts: null };
+  /** Takes packed rows that are in key order, and were counted, with all of their memory. */
+  add(copy: number, rows: Buffer<ArrayBuffer>): void {
+    const page = { rows, last: startsIn(rows).at(-2)!, starts: null };
     const table = this.tables.findLast((one) => one.copy === copy);
     const before = table?.pages.at(-1);
-    if (before !== undefined && isBefore(before, added[0]![0])) table!.pages.push(page);
+    if (before !== undefined && isBefore(before, rowAt(rows, 0)[0])) table!.pages.push(page);
     else this.tables.push({ copy, pages: [page] });
     this.hidden.push(page);
-    return rows.length;
   }
 
   /** Returns a copy of the row with this key. */

@@ -26,7 +26,8 @@ export function startsIn(page: Buffer): number[] {
 export function rowAt(page: Buffer, at: number): KeyedRow {
   const { buffer, byteOffset } = page;
   const keyEnd = endOfPart(page, at);
-  const [keyStart, start] = [at + LENGTH_BYTES, keyEnd + LENGTH_BYTES];
+  const keyStart = at + LENGTH_BYTES;
+  const start = keyEnd + LENGTH_BYTES;
   return [
     new BufferView(buffer, byteOffset + keyStart, keyEnd - keyStart),
     new BufferView(buffer, byteOffset + start, endOfPart(page, keyEnd) - start),
@@ -50,13 +51,12 @@ export function compareKeyAt(page: Buffer, at: number, rowKey: Buffer): number {
   return length - rowKey.length;
 }
 
-/** Returns a copy of the rows that has its memory to itself. */
-export function packed(rows: readonly KeyedRow[]): Buffer<ArrayBuffer> {
+export function packed(rows: readonly KeyedRow[]): Buffer {
   const size = rows.reduce(
     (sum, [key, row]) => sum + 2 * LENGTH_BYTES + key.length + row.length,
     0,
   );
-  const page = Buffer.allocUnsafeSlow(size);
+  const page = Buffer.allocUnsafe(size);
   let at = 0;
   for (const row of rows) {
     for (const part of row) {

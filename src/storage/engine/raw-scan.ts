@@ -6,6 +6,7 @@ import {
   type DamagedBucket,
   isDamageMark,
   type PageRequest,
+  type RecordCounts,
   type ScanPage,
 } from '../../core/protocol/outbox.js';
 import type { Database } from './open.js';
@@ -25,6 +26,13 @@ import {
   rowRange,
 } from './rows.js';
 import { decoded, type RowDecoder, type Source } from './scan.js';
+import { LARGE_BYTES } from './value-entries.js';
+
+/**
+ * A raw page reads at most `rowsPerRecord` rows of any bucket for each record that would fill it.
+ * The size of records is estimated from `sampledBuckets`.
+ */
+const RAW = { rowsPerRecord: 4, sampledBuckets: 64 } as const;
 
 /** Rows of all buckets that were read in one piece. */
 interface Stretch {
@@ -33,6 +41,18 @@ interface Stretch {
   readonly starts: readonly number[];
   /** These are all rows up to and with this key. Absent: they are all rows of the range. */
   readonly passed?: Key;
+}
+
+/** Returns how many rows a raw page of such buckets reads; 0 if it would gain nothing. */
+export function rawRowsOf(request: PageRequest, counts: IteratorObject<RecordCounts>): number {
+  let [records, bytes] = [0, 0];
+  for (const one of counts.take(RAW.sampledBuckets)) {
+    records += one.records;
+    bytes += one.bytes;
+  }
+  if (bytes >= LARGE_BYTES * records) return 0;
+  const rows = Math.ceil((RAW.rowsPerRecord * request.bytes * records) / bytes);
+  return Math.min(rows, request.rows ?? Infinity);
 }
 
 /**

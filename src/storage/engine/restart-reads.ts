@@ -10,8 +10,8 @@ export const SMALL_BYTES = sized('smallEngine', 32 * 1024 * 1024);
  */
 const DEFERRAL_MS = { perSmall: 650, most: sized('deferralMs', 15_000) } as const;
 
-/** A replay looks up each row that it writes, which reads a block: about 30 MB for these rows. */
-export const CHECKPOINT_ROWS = sized('checkpointRows', 6000);
+/** A replay looks up each row that it writes, which reads a block: about 70 MB for these rows. */
+export const CHECKPOINT_ROWS = sized('checkpointRows', 16_000);
 
 /** Size of the indexes and filters that the lookups of one layer's rows may read. */
 const INDEX_BYTES = sized('layerIndexes', 12 * 1024 * 1024);

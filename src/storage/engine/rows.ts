@@ -59,7 +59,8 @@ export const EDITIONS = 2 ** 24;
 /** Bytes of a row key after the key of the record. */
 const TAIL_BYTES = 6;
 const ESCAPE = 1;
-const RECORD_VALUE_HEADER = 12;
+/** Bytes of a record's row before its value: the checksum and the version. */
+export const RECORD_VALUE_HEADER = 12;
 
 export function recordKey(bucket: BucketId, edition: number, key: Key): Buffer {
   return recordKeyOf(bucket, edition, Buffer.from(key, 'latin1'));
@@ -183,7 +184,6 @@ export function editionOf(rowKey: Buffer, end = rowKey.length): number {
 
 /** Moves an intact row to another edition of its bucket, in place. */
 export function setEdition(rowKey: Buffer, row: Buffer, edition: number): void {
-  if (editionOf(rowKey) === edition) return;
   rowKey.writeUIntBE(edition, rowKey.length - 3, 3);
   sealed(rowKey, row);
 }

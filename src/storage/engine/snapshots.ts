@@ -8,7 +8,8 @@ import {
   type KeptWrite,
   type ScanPage,
 } from '../../core/protocol/outbox.js';
-import { beyond, inKeyOrder } from './layer.js';
+import { beyond } from './binary-search.js';
+import { inKeyOrder } from './layer.js';
 import type { Database } from './open.js';
 import { Pace } from './pace.js';
 import type { RowCopy } from './row-memory.js';

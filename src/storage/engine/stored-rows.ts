@@ -209,9 +209,9 @@ export class StoredRows {
   }
 
   /**
-   * Marks the rows of cleared buckets as void, durably, so that a later start ignores them. A bucket
-   * whose records were all deleted gets a new edition, too, because `NewKeys` needs one without
-   * tombstones.
+   * Marks the rows of cleared buckets as void, durably, so that a later start ignores them. A
+   * bucket whose records were all deleted gets a new edition, too, because `NewKeys` needs one
+   * without tombstones.
    */
   private async voidRows(buckets: readonly BucketId[]): Promise<void> {
     const cleared = buckets

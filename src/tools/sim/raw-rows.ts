@@ -2,7 +2,12 @@
 import { Buffer } from 'node:buffer';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
-import { type CopiedRecord, isDamageMark, type ScanPage } from '../../core/protocol/outbox.js';
+import {
+  type CopiedRecord,
+  copiedRecord,
+  isDamageMark,
+  type ScanPage,
+} from '../../core/protocol/outbox.js';
 
 /** Null stands for a damaged row. */
 type Row = readonly [BucketId, Key, hex: string, Version] | null;
@@ -32,7 +37,7 @@ export function recordsIn(bytes: Uint8Array): CopiedRecord[] | null {
   const rows = decoded(bytes);
   if (!rows.every((row) => row !== null)) return null;
   return rows.map(([bucket, key, hex, version]) => {
-    return { bucket, key, value: Buffer.from(hex, 'hex'), version };
+    return copiedRecord(bucket, { key, value: Buffer.from(hex, 'hex'), version });
   });
 }
 

@@ -233,7 +233,8 @@ export class SimulatedStore implements ServerStore {
   readonly recordsIn = recordsIn;
 
   load(_: number, records: readonly CopiedRecord[]): number {
-    for (const { bucket, ...record } of records) this.put(bucket, record);
+    for (const { bucket, key, value, version } of records)
+      this.put(bucket, { key, value, version });
     return records.length;
   }
 

@@ -3,12 +3,12 @@ import { randomBytes } from 'node:crypto';
 
 import { expect, test } from '@jest/globals';
 
-import type { CopiedRecord } from '../../../src/core/protocol/outbox.js';
+import { type CopiedRecord, copiedRecord } from '../../../src/core/protocol/outbox.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { bytesIn } from '../../../src/storage/disk-space.js';
 import { ChainedLevel } from '../../../src/storage/engine/chained-level.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
-import { recordsIn } from '../../../src/storage/engine/loaded-rows.js';
+import { recordsIn } from '../../../src/storage/engine/received-rows.js';
 import { flushRows } from '../../../src/storage/engine/open.js';
 import { packed } from '../../../src/storage/engine/packed-rows.js';
 import { encodeRecord, recordKey } from '../../../src/storage/engine/rows.js';
@@ -24,7 +24,7 @@ function open(path: string): Promise<Engine> {
 }
 
 function copied(key: string, version = 5, value = bytes(`${key}@${version}`)): CopiedRecord {
-  return { bucket: 1, key, value, version };
+  return copiedRecord(1, { key, value, version });
 }
 
 async function contentOf(engine: Engine): Promise<string[]> {
@@ -175,9 +175,9 @@ test('no changed or cut row is trusted', () => {
   }
 });
 
-test('a row with a valid checksum is trusted only if it is the row of its record', () => {
+test('a row with a valid checksum is trusted only if it is the row of its record', async () => {
   const key = fc.array(fc.constantFrom(0, 0, 1, 2, 3, 0x64, 0xff), { maxLength: 9 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(0x63, 0x64, 0x64), key, (section, rest) => {
       const rowKey = Buffer.of(section, ...rest);
       const [record] = recordsIn(rowsOf(rowKey)) ?? [];

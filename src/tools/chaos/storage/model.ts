@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 
 import type { BucketId, Key } from '../../../core/common/ids.js';
 import type { StoredRecord } from '../../../core/common/operation.js';
-import type { CopiedRecord } from '../../../core/protocol/outbox.js';
+import { type CopiedRecord, copiedRecord } from '../../../core/protocol/outbox.js';
 import { keyIn } from '../../../core/view/namespace.js';
 import { Prng } from '../../checkers/prng.js';
 
@@ -86,7 +86,9 @@ export class Model {
     const records = this.keys
       .slice(start, cursor)
       .filter((one) => buckets.includes(this.bucketOf(one)) && random.chance(0.9))
-      .map((one) => ({ bucket: this.bucketOf(one), key: one, value: this.value(random), version }));
+      .map((one) =>
+        copiedRecord(this.bucketOf(one), { key: one, value: this.value(random), version }),
+      );
     return { records, cursor };
   }
 
