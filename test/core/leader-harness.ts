@@ -1,4 +1,5 @@
 // A view leader and its servers, as far as it sees them, for tests.
+import { BUILD } from '../../src/core/common/build.js';
 import { RecentEpochs } from '../../src/core/view-leader/recent-epochs.js';
 import type { EpochEvent } from '../../src/core/reports/epoch-event.js';
 import { explain } from '../../src/core/reports/problem-texts.js';
@@ -347,7 +348,8 @@ export function founded(
   times: Partial<LeaderSettings> = {},
 ): LeaderHarness {
   const harness = new LeaderHarness(null, more, times);
-  for (let server = 1; server <= servers; server += 1) harness.register(server);
+  const build = more.protocol === undefined ? {} : { build: BUILD };
+  for (let server = 1; server <= servers; server += 1) harness.register(server, build);
   harness.pass(1000);
   return harness;
 }

@@ -1,13 +1,17 @@
 import type { BucketId, Ordinal } from '../common/ids.js';
 import type { PlacementCandidate, PlacementParameters, PlacementTable } from './placement.js';
 import { stretchOf, HashRing } from './hash-ring.js';
-import { placePrimaries } from './primaries.js';
+import { withLeadersFirst } from './overlaps.js';
+import { hasFewPrimaries, placePrimaries } from './primaries.js';
 import { separate, type SeparateTeam } from './separate-teams.js';
+import { isSettled } from './settled.js';
 import { isUniform } from './spread.js';
 import { type Team, teamsOf } from './teams.js';
 
 /** Most times that a table is placed again until it stays the same. */
 const REPEATS = 4;
+/** Most servers for which several choices of former leaders are tried, to move the least. */
+const FEW = 24;
 
 /**
  * Consistent hashing with bounded load (Mirrokni, Thorup, Zadimoghaddam 2018) over teams of
@@ -24,6 +28,38 @@ export function placeByRing(
   if (servers.length === 1) {
     return Array.from({ length: parameters.bucketCount }, () => [servers[0]!.ordinal]);
   }
+  if (!hasFewPrimaries(parameters)) return placeTeams(servers, parameters, previous);
+  const table =
+    previous === null ? placeTeams(servers, parameters, null) : move(servers, parameters, previous);
+  placePrimaries(servers, table, previous);
+  return table;
+}
+
+/** Places the copies by the members of the previous sets alone, whichever are their primaries. */
+function move(
+  servers: readonly PlacementCandidate[],
+  parameters: PlacementParameters,
+  previous: PlacementTable,
+): Ordinal[][] {
+  const { replicaCount, bucketCount } = parameters;
+  const separation = separate(servers, replicaCount, bucketCount, previous);
+  if (isSettled(previous, separation, replicaCount)) return previous.map((set) => [...set]);
+  const { length: overlapping } = separation.others;
+  const variants = overlapping > 0 && servers.length <= FEW ? replicaCount : 1;
+  const tables = Array.from({ length: variants }, (_, variant) => {
+    const table = placeTeams(servers, parameters, withLeadersFirst(previous, variant));
+    const copies = table.flatMap((set, at) => set.filter((one) => !previous[at]?.includes(one)));
+    return { table, moved: copies.length };
+  });
+  return tables.reduce((best, one) => (one.moved < best.moved ? one : best)).table;
+}
+
+/** Places the copies. Overlapping teams have their leader first, here and in `previous`. */
+function placeTeams(
+  servers: readonly PlacementCandidate[],
+  parameters: PlacementParameters,
+  previous: PlacementTable | null,
+): Ordinal[][] {
   let table = placeOnce(servers, parameters, previous);
   // Teams that had to overlap to be spread may turn out to be separable. The next plan would then
   // move data without a cause.

@@ -1,6 +1,6 @@
-import type { Ordinal } from '../common/ids.js';
+import { BUILD } from '../common/build.js';
 import { place, POLICIES, type PolicyParameters } from './place.js';
-import type { PlacementTable } from './placement.js';
+import { loadsIn, type PlacementTable } from './placement.js';
 import { evenSplit, type ShardCandidate } from './shards.js';
 
 /** Result of one policy with a number of equal servers. */
@@ -39,7 +39,13 @@ function rowOf(
   { bucketCount, replicaCount }: { readonly bucketCount: number; readonly replicaCount: number },
 ): PolicyRow {
   const shardCount = policy === 'shards' ? Math.max(1, Math.floor(count / SHARD_SIZE)) : 0;
-  const parameters = { bucketCount, replicaCount, policy, shardCount };
+  const parameters = {
+    bucketCount,
+    replicaCount,
+    policy,
+    shardCount,
+    protocol: BUILD.newestProtocol,
+  };
   const servers = serversOf(count, shardCount);
   const table = place(servers, parameters, null);
   const more = [...servers, newcomer(servers, shardCount)];
@@ -85,8 +91,8 @@ function movement(
 ): Movement {
   const after = place(servers, parameters, before);
   const gained = after.map((set, bucket) => set.filter((one) => !before[bucket]?.includes(one)));
-  const was = loadsOf(before);
-  const least = loadsOf(after)
+  const was = loadsIn(before);
+  const least = loadsIn(after)
     .entries()
     .reduce((sum, [server, load]) => sum + Math.max(0, load - (was.get(server) ?? 0)), 0);
   const all = after.reduce((sum, set) => sum + set.length, 0);
@@ -94,13 +100,7 @@ function movement(
 }
 
 function overMean(table: PlacementTable, servers: readonly ShardCandidate[]): number {
-  const loads = loadsOf(table);
+  const loads = loadsIn(table);
   const held = table.reduce((sum, set) => sum + set.length, 0);
   return Math.max(...loads.values()) / (held / servers.length);
-}
-
-function loadsOf(table: PlacementTable): Map<Ordinal, number> {
-  const loads = new Map<Ordinal, number>();
-  for (const set of table) for (const one of set) loads.set(one, (loads.get(one) ?? 0) + 1);
-  return loads;
 }

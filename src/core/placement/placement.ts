@@ -16,6 +16,8 @@ export type PlacementTable = readonly (readonly Ordinal[])[];
 export interface PlacementParameters {
   readonly bucketCount: number;
   readonly replicaCount: number;
+  /** The active protocol version; if absent, the first. */
+  readonly protocol?: number;
 }
 
 /**
@@ -75,4 +77,11 @@ export function holdsSame(table: PlacementTable, other: PlacementTable): boolean
     const before = other[bucket] ?? [];
     return set.length === before.length && set.every((server) => before.includes(server));
   });
+}
+
+/** Returns the number of sets that each server is in. */
+export function loadsIn(table: PlacementTable): Map<Ordinal, number> {
+  const loads = new Map<Ordinal, number>();
+  for (const set of table) for (const one of set) loads.set(one, (loads.get(one) ?? 0) + 1);
+  return loads;
 }

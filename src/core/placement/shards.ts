@@ -35,7 +35,9 @@ export function placeByShards(
   for (let shard = 1; shard <= shardCount; shard += 1) {
     const members = servers.filter((server) => server.shard === shard);
     const [start, end] = [endOf(shard - 1), endOf(shard)];
-    placePrimaries(members, sets.slice(start, end), previous?.slice(start, end) ?? null);
+    const own = sets.slice(start, end);
+    for (const set of own) set.push(...members.map(({ ordinal }) => ordinal));
+    placePrimaries(members, own, previous?.slice(start, end) ?? null);
   }
   return sets;
 }

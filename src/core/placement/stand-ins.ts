@@ -1,8 +1,13 @@
 import type { Ordinal } from '../common/ids.js';
 import { leastCrowded } from '../view/failure-domains.js';
 import { groupsIn } from './groups.js';
-import type { PlacementCandidate, PlacementTable } from './placement.js';
-import { placePrimaries } from './primaries.js';
+import {
+  loadsIn,
+  type PlacementCandidate,
+  type PlacementParameters,
+  type PlacementTable,
+} from './placement.js';
+import { hasFewPrimaries, placePrimaries } from './primaries.js';
 import { Spread } from './spread.js';
 
 /** A stand-in takes further buckets of a team up to this times its share, to keep logs few. */
@@ -23,6 +28,7 @@ export function withStandIns(
   servers: readonly StandInCandidate[],
   home: PlacementTable,
   present: PlacementTable,
+  parameters: PlacementParameters,
 ): Ordinal[][] | null {
   const replicas = Math.min(home[0]?.length ?? 0, servers.length);
   const spread = new Spread(servers, replicas);
@@ -45,10 +51,12 @@ export function withStandIns(
   });
   fill(sets, replicas, spread.shares(), partnersOf);
   for (const set of sets) set.sort((a, b) => a - b);
-  for (const { buckets, target } of groupsIn(sets, sets.length)) {
-    if (!spread.isBest(serversOf(target))) return null;
+  const groups = groupsIn(sets, sets.length);
+  if (!groups.every(({ target }) => spread.isBest(serversOf(target)))) return null;
+  const parts = hasFewPrimaries(parameters) ? [{ buckets: Array.from(sets.keys()) }] : groups;
+  for (const { buckets } of parts) {
     placePrimaries(
-      serversOf(target),
+      servers,
       buckets.map((bucket) => sets[bucket]!),
       buckets.map((bucket) => before[bucket] ?? []),
     );
@@ -98,10 +106,4 @@ function fill(
       loads.set(standIn, (loads.get(standIn) ?? 0) + 1);
     }
   }
-}
-
-function loadsIn(table: PlacementTable): Map<Ordinal, number> {
-  const loads = new Map<Ordinal, number>();
-  for (const server of table.flat()) loads.set(server, (loads.get(server) ?? 0) + 1);
-  return loads;
 }

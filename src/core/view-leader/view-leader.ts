@@ -147,7 +147,7 @@ export class ViewLeader {
     this.users = new UserCommands(draft);
     this.clusterSettings = new ClusterSettings(draft, planner);
     this.shards = new ShardCommands(draft, planner);
-    this.upgrade = new Upgrade(draft);
+    this.upgrade = new Upgrade(draft, planner);
     const servers = new ServerRemoval(draft, liveness, removal, planner, this.clusterSettings);
     this.operator = new OperatorCommands(draft, planner, progress, liveness, servers);
     // The previous view leader may have exited with a plan pending.

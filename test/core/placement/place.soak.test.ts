@@ -1,5 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 
+import { BUILD } from '../../../src/core/common/build.js';
 import { murmur3 } from '../../../src/core/common/hash.js';
 import { bucketInPool } from '../../../src/core/view/key-location.js';
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
@@ -22,6 +23,10 @@ function serversOf(
     machine: '',
     weight: weights[index] ?? 1,
   }));
+}
+
+function busyServersOf(count: number): PlacementCandidate[] {
+  return serversOf(count).map((server) => ({ ...server, isBusy: true }));
 }
 
 function loads(table: PlacementTable): Map<number, number> {
@@ -49,7 +54,8 @@ function least(before: PlacementTable, after: PlacementTable): number {
   }, 0);
 }
 
-const parameters = { bucketCount: 1024, replicaCount: 3 };
+const protocol = BUILD.newestProtocol;
+const parameters = { bucketCount: 1024, replicaCount: 3, protocol };
 
 describe('hash', () => {
   test('is murmur3 x86 32 as published', () => {
@@ -92,7 +98,7 @@ describe('teams of servers', () => {
       const fair = (1024 * 3) / count;
       for (const load of loads(table).values()) expect(load).toBeLessThanOrEqual(fair * 1.02);
       expect(setsIn(table)).toBe(teams);
-      expect(primaries(table).size).toBe(teams);
+      expect(primaries(table).size).toBe(Math.ceil(count / 3));
     }
   });
 
@@ -112,7 +118,8 @@ describe('teams of servers', () => {
     const servers = serversOf(6);
     const table = placeByRing(servers, parameters, null);
     for (const { ordinal } of servers) {
-      const others = servers.filter((server) => server.ordinal !== ordinal);
+      // Otherwise two teams with the same members have one log.
+      const others = busyServersOf(6).filter((server) => server.ordinal !== ordinal);
       const next = placeByRing(others, parameters, table);
       expect(moved(table, next)).toBeLessThanOrEqual((loads(table).get(ordinal) ?? 0) * 1.9);
       expect(setsIn(next)).toBe(5);
@@ -145,7 +152,7 @@ describe('teams of servers', () => {
   });
 
   test('of a thousand servers are balanced, and take in one more', () => {
-    const large = { bucketCount: 16_384, replicaCount: 3 };
+    const large = { bucketCount: 16_384, replicaCount: 3, protocol };
     const table = placeByRing(serversOf(999, 3), large, null);
     expect(setsIn(table)).toBe(333);
     expect(new Set(table.map((set) => new Set(set).size))).toEqual(new Set([3]));
@@ -160,7 +167,7 @@ describe('teams of servers', () => {
 });
 
 test('a cluster that was founded with defaults spreads over 1,000 servers', () => {
-  const settings = { bucketCount: DEFAULT_BUCKETS, replicaCount: 3 };
+  const settings = { bucketCount: DEFAULT_BUCKETS, replicaCount: 3, protocol };
   let table = placeByRing(serversOf(3), settings, null);
   for (const count of [10, 100, 1000]) table = placeByRing(serversOf(count), settings, table);
   const copies = loads(table);
@@ -169,7 +176,7 @@ test('a cluster that was founded with defaults spreads over 1,000 servers', () =
 });
 
 test('placing again moves nothing, however full the zones are', () => {
-  const settings = { bucketCount: 64, replicaCount: 3 };
+  const settings = { bucketCount: 64, replicaCount: 3, protocol };
   for (const sizes of [
     [6, 6, 2],
     [6, 1],
@@ -186,7 +193,7 @@ test('placing again moves nothing, however full the zones are', () => {
 
 test('servers of one zone do not form a team because they have the same weight', () => {
   const servers = serversOf(9, 3).map((server, at) => ({ ...server, weight: 2 ** (at % 3) }));
-  const table = placeByRing(servers, { bucketCount: 64, replicaCount: 3 }, null);
+  const table = placeByRing(servers, { bucketCount: 64, replicaCount: 3, protocol }, null);
   const zoneOf = new Map(servers.map(({ ordinal, zone }) => [ordinal, zone]));
   const crowded = table.filter((set) => new Set(set.map((one) => zoneOf.get(one))).size === 1);
   expect(crowded).toEqual([]);
@@ -211,7 +218,11 @@ describe('any chain of joins and leaves', () => {
         let table: PlacementTable | null = null;
         for (const ordinals of present) {
           const servers = all.filter(({ ordinal }) => ordinals.includes(ordinal));
-          table = placeByRing(servers, { bucketCount: buckets, replicaCount: replicas }, table);
+          table = placeByRing(
+            servers,
+            { bucketCount: buckets, replicaCount: replicas, protocol },
+            table,
+          );
           expect(table).toHaveLength(buckets);
           const size = Math.min(replicas, servers.length);
           const isWhole = (set: readonly number[]): boolean =>
@@ -226,7 +237,7 @@ describe('any chain of joins and leaves', () => {
     await fc.assert(
       fc.property(chain, ({ buckets, replicas, zones, present }) => {
         const all = serversOf(9, zones);
-        const settings = { bucketCount: buckets, replicaCount: replicas };
+        const settings = { bucketCount: buckets, replicaCount: replicas, protocol };
         let table: PlacementTable | null = null;
         for (const ordinals of present) {
           const servers = all.filter(({ ordinal }) => ordinals.includes(ordinal));
@@ -267,7 +278,7 @@ describe('servers that hold everything', () => {
 
   test('part when a server comes that does not', () => {
     const three = placeByRing(serversOf(3), parameters, null);
-    const led = primaries(placeByRing(serversOf(4), parameters, three));
+    const led = primaries(placeByRing(busyServersOf(4), parameters, three));
     expect(Array.from(led.values())).toEqual([256, 256, 256, 256]);
   });
 });
@@ -297,10 +308,10 @@ describe('the servers of a team', () => {
   });
 });
 
-test('a server leads at most one log, so a scan passes its rows once (decision 27)', () => {
+test('a busy server leads at most one log, so a scan passes its rows once (decision 27)', () => {
   let table: PlacementTable | null = null;
   for (let count = 3; count <= 9; count += 1) {
-    table = placeByRing(serversOf(count), parameters, table);
+    table = placeByRing(busyServersOf(count), parameters, table);
     expect([count, setsIn(table)]).toEqual([count, primaries(table).size]);
   }
 });

@@ -2,6 +2,7 @@ import { type Build, buildText } from '../../common/build.js';
 import { isExpected, MemberState, protocolOf } from '../../view/view.js';
 import type { NextView } from '../next-view.js';
 import { type OperatorRefusal, unchanged } from '../operator-refusal.js';
+import type { Planner } from '../rebalance/planner.js';
 
 /** Most processes that a refusal names. */
 const NAMED = 5;
@@ -30,7 +31,10 @@ export type Finalized = { readonly ok: true; readonly former: number } | Operato
 
 /** A rolling upgrade. `leaders`: all view leaders, this one included. */
 export class Upgrade {
-  constructor(private readonly draft: NextView) {}
+  constructor(
+    private readonly draft: NextView,
+    private readonly planner: Planner,
+  ) {}
 
   status(leaders: readonly LeaderBuild[]): UpgradeStatus {
     const { draft } = this;
@@ -69,6 +73,8 @@ export class Upgrade {
       return unchanged('UPGRADE_INCOMPLETE', what);
     }
     draft.setParameters({ ...draft.parameters, protocol }, { kind: 'upgrade-finalized', protocol });
+    // The choice of primaries depends on the version.
+    this.planner.loadsChanged = true;
     return { ok: true, former };
   }
 }

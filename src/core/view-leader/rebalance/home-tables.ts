@@ -85,7 +85,7 @@ export class HomeTables {
       const home = this.homeOf(pool, servers);
       let table = place(servers, parameters, home ?? (present.length > 0 ? present : null));
       if (home !== null && !holdsSame(table, home)) {
-        const repaired = withStandIns(servers, home, present);
+        const repaired = withStandIns(servers, home, present, parameters);
         if (repaired !== null) return repaired;
         table = place(servers, parameters, present);
       }
