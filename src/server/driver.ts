@@ -32,7 +32,7 @@ import { SlicedSteps, TimeSlice } from '../runtime/time-slice.js';
 import { RequestMonitor } from './metrics/request-monitor.js';
 import type { RequestCounts } from './metrics/request-counts.js';
 import { ServedRequest } from './metrics/request.js';
-import { CpuLoad } from './cpu-load.js';
+import { CpuLoad, teamsOf } from './cpu-load.js';
 import { loadMs } from './load-clock.js';
 import { WriteDelay } from './write-delay.js';
 
@@ -178,7 +178,7 @@ export class Driver implements Outbox {
    */
   private readonly pages = new SlicedSteps();
   private stopped = false;
-  private readonly load = new CpuLoad();
+  private readonly load: CpuLoad = new CpuLoad(() => teamsOf(this.machine.self, this.machine.view));
 
   constructor(
     identity: ProcessIdentity,

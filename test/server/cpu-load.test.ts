@@ -1,8 +1,9 @@
 import { expect, test } from '@jest/globals';
 
 import { cpuLimit } from '../../src/server/cpu-limit.js';
-import { CpuLoad } from '../../src/server/cpu-load.js';
+import { CpuLoad, teamsOf } from '../../src/server/cpu-load.js';
 import { Cluster } from '../core/cluster.js';
+import { founded } from '../core/leader-harness.js';
 
 const make = new Cluster([]);
 const READS = Array.from({ length: 9 }, () => make.get('k'));
@@ -14,7 +15,8 @@ class Process {
   activeMs = 0;
   limit = Infinity;
   operations = READS;
-  readonly load = new CpuLoad({
+  teams = 1;
+  readonly load = new CpuLoad(() => this.teams, {
     cpuMs: () => this.cpuMs,
     activeMs: () => this.activeMs,
     limit: () => this.limit,
@@ -72,6 +74,31 @@ test.each([
   one.operations = operations;
   expect(one.run(32, 1, 1)).toBe(false);
   expect(one.run(45, 1, 1)).toBe(false);
+});
+
+test.each([
+  ['reads', READS],
+  ['writes', [make.set('k', 'v')]],
+  ['transactions', [make.getr(['a', 'b'])]],
+])(
+  'in overlapping teams, %s get more primaries within seconds, until they fall',
+  (_, operations) => {
+    const one = Object.assign(new Process(), { teams: 3, operations });
+    expect(one.run(60, 0.8, 0.8)).toBe(false);
+    expect(one.run(2, 1, 1)).toBe(false);
+    expect(one.run(2, 1, 1)).toBe(true);
+    // A third of the load remains, and all of it would saturate the process again.
+    for (let turn = 0; turn < 40; turn += 1) expect(one.run(10, 0.3, 0.3)).toBe(true);
+    expect(one.run(290, 0.2, 0.2)).toBe(true);
+    expect(one.run(20, 0.2, 0.2)).toBe(false);
+    expect(one.run(60, 0.6, 0.6)).toBe(false);
+  },
+);
+
+test('a server counts its teams, once they may have common primaries', () => {
+  const teams = (servers: number, protocol: number): number =>
+    teamsOf(1, founded(servers, { protocol }).view);
+  expect([teams(3, 2), teams(4, 2), teams(6, 2), teams(4, 1)]).toEqual([1, 3, 1, 1]);
 });
 
 test('getr calls of keys with one hash tag get more primaries', () => {
