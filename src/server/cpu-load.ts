@@ -15,7 +15,7 @@ const HIGH = 0.9;
 const LOW = 0.05;
 /** A reason to change `isBusy` must hold in each interval for this time, ms. */
 const CHANGE_MS = 30_000;
-/** Overlapping teams share sooner, because they have their logs already, and only hand them over. */
+/** Overlapping teams share sooner, because they only hand over logs that they have. */
 const HAND_OVER_MS = 3000;
 const QUIET_MS = 300_000;
 const INTERVAL_MS = 1000;

@@ -25,7 +25,7 @@ const LEAST_GAIN = 2e-4;
  * others. Servers that can do without that form teams of their own: see `separate-teams.ts`.
  */
 export interface Team {
-  /** The leader first; it is to be the primary. */
+  /** The leader first. In protocol version 1, it is the primary. */
   readonly members: readonly Ordinal[];
   /** Number of buckets. */
   readonly size: number;

@@ -63,7 +63,7 @@ export class Planner {
   readonly shards: ShardAssignment;
   /** Why the policy `shards` cannot place any buckets. */
   lacks: NoPlacement | null = null;
-  /** Set to true when other primaries may be better, as when a server starts or stops being busy. */
+  /** Set to true when other primaries may be better, as when a server reports another load. */
   loadsChanged = false;
   /** When the servers' loads may be checked again, monotonic ms. */
   private shareDueMs = -Infinity;
