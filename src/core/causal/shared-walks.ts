@@ -94,6 +94,7 @@ export class SharedWalks {
     this.host.outbox.scan(token, {
       buckets: pass.buckets,
       isBulk: true,
+      mayWait: true,
       start,
       end,
       isHead: this.isHead,

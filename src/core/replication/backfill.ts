@@ -320,7 +320,13 @@ export class Backfill {
       this.advanceAll();
     });
     const bytes = Math.round(pass.pageGrowth * host.throttle.mostChunkBytes);
-    const limits = { records: PAGE_RECORDS, bytes, isBulk: true, passesDamage: true };
+    const limits = {
+      records: PAGE_RECORDS,
+      bytes,
+      isBulk: true,
+      passesDamage: true,
+      mayWait: true,
+    };
     host.outbox.scan(token, { buckets: Array.from(pass.byBucket.keys()), ...range, ...limits });
   }
 

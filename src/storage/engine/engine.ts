@@ -629,9 +629,11 @@ export class Engine implements ServerStore {
     const turn = isBulk && isHead ? this.turns.next : undefined;
     const sharing = isBulk && !isHead ? {} : { shared: this.shared };
     // Copies only a few tombstones from the write buffers at first, and more on each retry.
-    // Otherwise a page's cost would grow with the buffers' size.
-    const first = Math.min(MANY_DELETES, DELETES_PER_RECORD * (request.records + 1));
-    for (let deletes = first; ; deletes *= 8) {
+    // Otherwise a page's cost would grow with the buffers' size. A retry reads a later instant, so
+    // it needs `mayWait`. A page with `rows` ends among the tombstones instead.
+    const few = Math.min(MANY_DELETES, DELETES_PER_RECORD * (request.records + 1));
+    const mayCut = request.mayWait === true || request.rows !== undefined;
+    for (let deletes = mayCut ? few : Infinity; ; deletes *= 8) {
       const source = { ...this.sourceOf(copied, deletes), ...sharing };
       const merge = new Merge(this.database, this.values, source, copied);
       const page = await pageOf(merge, request, turn);
@@ -639,7 +641,7 @@ export class Engine implements ServerStore {
       // If the write buffer has many tombstones, writes it to LevelDB now, where scans skip
       // tombstones much faster.
       if (merge.isCut && deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
-      if (page.passed !== undefined && (!merge.isCut || deletes >= MANY_DELETES)) return page;
+      if (page.passed !== undefined) return page;
     }
   }
 

@@ -330,11 +330,27 @@ test('many walks together decode the rows of one read in each turn of the event 
 test('a scan finds the records behind more deletes than it copies at first', async () => {
   const engine = await filled(await temporaryDirectory());
   for (const name of MANY.slice(1, -1)) engine.remove(bucketFor(name), name);
-  expect(plain(await engine.scan(ALL))).toEqual(plain({ records: [record(MANY[0]!)], more: true }));
-  expect(await keysIn(engine, { start: MANY[1]! })).toEqual([MANY.at(-1)]);
-  expect(await keysIn(engine, { end: MANY.at(-1)!, isReverse: true })).toEqual([MANY[0]]);
+  const first = await engine.scan({ ...ALL, mayWait: true });
+  expect(plain(first)).toEqual(plain({ records: [record(MANY[0]!)], more: true }));
+  for (const mayWait of [true, false]) {
+    expect(await keysIn(engine, { start: MANY[1]!, mayWait })).toEqual([MANY.at(-1)]);
+    const back = { end: MANY.at(-1)!, isReverse: true, mayWait };
+    expect(await keysIn(engine, back)).toEqual([MANY[0]]);
+  }
   await engine.close();
 });
+
+test.each([{}, { rows: 1e6 }])(
+  'a scan behind many deletes has no later write: %j',
+  async (more) => {
+    const engine = await filled(await temporaryDirectory());
+    for (const name of MANY.slice(0, -1)) engine.remove(bucketFor(name), name);
+    const page = engine.scan({ ...ALL, ...more });
+    engine.put(bucketFor(MANY[0]!), record(MANY[0]!, 2));
+    expect((await page).records.map(({ version }) => version)).not.toContain(2);
+    await engine.close();
+  },
+);
 
 test('a count ends a step among many deleted keys, and the engine then stores the deletes', async () => {
   const engine = await open(await temporaryDirectory());
