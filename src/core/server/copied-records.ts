@@ -4,7 +4,7 @@ import type { Copies, Environment } from '../protocol/server-context.js';
  * Copied records are flushed to disk once this many bytes have arrived. Copying pauses while twice
  * as many are unflushed.
  */
-const WRITE_BACK_BYTES = 8 * 1024 * 1024;
+const WRITE_BACK_BYTES = 4 * 1024 * 1024;
 /** Memory of a received record until it is flushed, excluding its key and value, bytes. */
 const RECORD_BYTES = 32;
 

@@ -207,6 +207,18 @@ test('LevelDB refuses rows that are out of order, and then every write', async (
   await database.close();
 });
 
+test('rows without a gap add no table to level 0, and are in the write-ahead file', async () => {
+  const database = await smallTables();
+  await loadKey(database, 'd', 'h');
+  await loadKey(database, 'e', 'g');
+  expect(levelsOf(database)).toEqual([2, 0, 1, 1, 0]);
+  await loadKey(database, 'f');
+  expect(levelsOf(database)).toEqual([2, 0, 1, 1, 0]);
+  expect(await bytesIn(database.location, '.log')).toBeGreaterThan(20_000);
+  expect(await database.get(Buffer.from('f'))).toHaveLength(20_000);
+  await database.close();
+});
+
 test('a table above many loaded ones is cut, so that no compaction merges them all', async () => {
   const database = await smallTables();
   const keys = Array.from({ length: 60 }, (_, at) => `d${100 + at}`);
