@@ -105,6 +105,14 @@ export class ProtobufWriter {
     this.at += this.buffer.write(text, this.at, text.length, 'latin1');
   }
 
+  /** Like `bytes`, for a field above 15. */
+  farBytes(field: number, bytes: Uint8Array): void {
+    if (bytes.length === 0) return;
+    this.varint(field * 8 + 2);
+    this.varint(bytes.length);
+    this.raw(bytes);
+  }
+
   boolean(tag: number, value: boolean): void {
     if (value) this.number(tag, 1);
   }
