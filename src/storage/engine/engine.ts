@@ -188,7 +188,8 @@ const NOTHING: Below = { size: null, version: 0 };
  * Stores the records of all buckets in LevelDB, behind a write buffer. Writes go into a buffer in
  * memory, called a *layer*, and are visible at once. One layer at a time is written (*drained*) to
  * LevelDB, in batches. Every batch is flushed to the disk, because a later flush covers only
- * LevelDB's current log file, and would not make batches in its older files durable.
+ * LevelDB's current log file, and would not make batches in its older files durable. The new keys
+ * of a copy wait in their layer as `LoadedRows`.
  */
 export class Engine implements ServerStore {
   readonly housekeeping: Housekeeping;
@@ -471,9 +472,9 @@ export class Engine implements ServerStore {
    */
   private listLoaded(buckets: readonly BucketId[]): void {
     const { memory, active, draining } = this;
-    for (const rowKey of [draining, active].flatMap(
-      ({ loaded }) => loaded?.unlisted(buckets) ?? [],
-    )) {
+    if (active.loaded === null && draining.loaded === null) return;
+    const rowKeys = [draining, active].flatMap(({ loaded }) => loaded?.unlisted(buckets) ?? []);
+    for (const rowKey of rowKeys) {
       const [bucket, key] = [bucketOf(rowKey), keyOf(rowKey)];
       if (memory.find(bucket, key) === NOWHERE) this.loader.load(bucket, key, false);
       this.list(bucket, key, memory.find(bucket, key));
@@ -562,12 +563,8 @@ export class Engine implements ServerStore {
   private list(bucket: BucketId, key: Key, place: RowPlace): void {
     const { memory } = this;
     if (memory.list(place)) {
-      this.active.add(
-        bucket,
-        place,
-        memory.memoryOf(place),
-        (memory.size(place) ?? 0) - key.length,
-      );
+      const valueBytes = (memory.size(place) ?? 0) - key.length;
+      this.active.add(bucket, place, memory.memoryOf(place), valueBytes);
     }
     this.startDrain();
   }
@@ -611,14 +608,7 @@ export class Engine implements ServerStore {
     if (sorted !== null) await sorted;
     const part = isBulk ? BULK_FROM_LAYERS : 1;
     const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
-    const stored = request.isRaw === true ? this.editionsOf(request.buckets).keys() : null;
-    const rows =
-      stored === null
-        ? 0
-        : rawRowsOf(
-            request,
-            stored.map((one) => this.counts(one)),
-          );
+    const rows = request.isRaw === true ? rawRowsOf(request, this.storedCounts(request)) : 0;
     if (rows > 0) {
       const source = this.sourceOf(copied, MANY_DELETES);
       return rawPageOf(this.database, this.values, source, { ...request, rows });
@@ -643,6 +633,11 @@ export class Engine implements ServerStore {
       if (merge.isCut && deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
       if (page.passed !== undefined) return page;
     }
+  }
+
+  /** Yields the counts of those buckets that have rows in LevelDB. */
+  private *storedCounts({ buckets }: PageRequest): Generator<RecordCounts> {
+    for (const bucket of this.editionsOf(buckets).keys()) yield this.counts(bucket);
   }
 
   /** See `StoredRows.keys`. It includes the writes before the call. */

@@ -128,7 +128,8 @@ replicas, for which its adapter does not wait.`,
   },
   moves: {
     notes: `A fourth server joins three with 2,000,000 records, and stores its share durably. A new
-replica of Valkey loads all records from one file into memory. CPU time is that of all servers.`,
+replica of Valkey loads all records from one file into memory. CPU time is that of all servers.
+Both cores are busy: kvs decompresses, verifies, counts and compresses each record.`,
     table: ['cpuMsPerMegabyte', 'megabytesPerSecond'],
     others: ['Valkey'],
   },
