@@ -79,9 +79,13 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
     return this.enqueue(this.batch());
   }
 
+  /** Returns a numeric property of LevelDB; 0 while it is closed. */
+  figure(name: string): number {
+    return this.status === 'open' ? Number(this.getProperty(`leveldb.${name}`)) : 0;
+  }
+
   countNewTables(): number {
-    if (this.status !== 'open') return 0;
-    return (this.newTables = Number(this.getProperty('leveldb.num-files-at-level0')));
+    return (this.newTables = this.figure('num-files-at-level0'));
   }
 
   resumeCompactions(): void {

@@ -340,15 +340,17 @@ export class Engine implements ServerStore {
 
   /** Number of times that LevelDB has merged tables since it was opened. */
   get compactions(): number {
-    const { database } = this;
-    return database.status === 'open' ? Number(database.getProperty('leveldb.compactions')) : 0;
+    return this.database.figure('compactions');
+  }
+
+  /** Number of tables that LevelDB has got from copies since it was opened. */
+  get loadedTables(): number {
+    return this.database.figure('loaded-tables');
   }
 
   /** Memory of the indexes and filters of open tables. */
   get openTableBytes(): number {
-    const { database } = this;
-    if (database.status !== 'open') return 0;
-    return Number(database.getProperty('leveldb.open-table-bytes'));
+    return this.database.figure('open-table-bytes');
   }
 
   /** Number of single rows that were read from LevelDB, because memory lacked them. */

@@ -38,6 +38,7 @@ export class Model {
   readonly records = new Map<Key, StoredRecord>();
   /** The last write that `records` has. */
   sequence: number = 0;
+  private readonly seed: number;
   private readonly buckets = new Map<Key, BucketId>();
   /** The same keys. Most writes are for the first ones. */
   private readonly byHeat: readonly Key[];
@@ -46,8 +47,13 @@ export class Model {
   /** For each copy, the index in `keys` at which its next page begins. */
   private readonly cursors = COPIES.map(() => Infinity);
 
-  constructor(private readonly seed: number) {
-    const random = new Prng(seed);
+  /**
+   * `store`: 0, or the number of a further store of the seed. Those have small writes beside many
+   * copies, as a new server has. Only then do LevelDB's levels keep gaps for loaded tables.
+   */
+  constructor(seed: number, store: number) {
+    this.seed = store === 0 ? seed : new Prng(seed).fork(`store ${store}`).next();
+    const random = new Prng(this.seed);
     for (const count = random.pick([300, 1000, 3000]); this.buckets.size < count;) {
       const parts = Array.from({ length: random.whole(1, 6) }, () => random.pick(KEY_PARTS));
       this.buckets.set(keyIn(random.pick(NAMESPACES), parts.join('')), random.pick(BUCKETS));
@@ -63,6 +69,7 @@ export class Model {
       large: random.pick([0, 0.05, 0.3]),
       bytes: random.pick([200, 1000, 2000]),
       begin: random.pick([0, 0.001, 0.004]),
+      ...(store > 0 && { bytes: 40, begin: 0.02 }),
     };
   }
 

@@ -27,9 +27,9 @@ export interface Progress extends Counted {
 
 const LOG = 1;
 
-const [path = '', seed, acknowledged] = process.argv.slice(2);
-const model = new Model(Number(seed));
-const random = new Prng(Number(seed)).fork(`from ${acknowledged}`);
+const [path = '', seed, store, acknowledged] = process.argv.slice(2);
+const model = new Model(Number(seed), Number(store));
+const random = new Prng(Number(seed)).fork(`${store} from ${acknowledged}`);
 const coverage = new Coverage();
 const fail = (error: Error): never => {
   throw error;
@@ -61,13 +61,21 @@ function simulateSlowDisk(): void {
 }
 
 /** Buckets that were emptied by deletes have tombstones, which must not hide loaded rows. */
-function beginCopy({ key }: Write): void {
+function empty({ key }: Write): void {
   const [, buckets] = model.copyOf(key);
-  if (random.chance(0.5)) for (const bucket of buckets) engine.clear(bucket);
+  if (random.chance(0.3)) for (const bucket of buckets) engine.clear(bucket);
   for (const one of model.keys) {
     if (buckets.includes(model.bucketOf(one))) engine.remove(model.bucketOf(one), one);
   }
-  engine.beginCopy(buckets);
+}
+
+/** Follows `empty`, perhaps when its deletes are stored. */
+async function beginCopy({ key }: Write): Promise<void> {
+  if (random.chance(0.7)) await engine.settled();
+  // Otherwise the filter of `NewKeys` keeps the keys of earlier copies, and soon has all.
+  if (random.chance(0.5)) engine.endCopy(BUCKETS);
+  engine.beginCopy(model.copyOf(key)[1]);
+  if (random.chance(0.5)) await engine.settled();
 }
 
 /** Returns the records as they arrive from a donor that sends rows, of any edition. */
@@ -91,7 +99,7 @@ function load(write: Write): void {
 
 /** Returns the version that a put has replaced. */
 function applyToEngine(write: Write): number | void {
-  if (write.kind === 'begin') return beginCopy(write);
+  if (write.kind === 'begin') return empty(write);
   if (write.kind === 'load') return load(write);
   const bucket = model.bucketOf(write.key);
   if (write.kind === 'remove') return engine.remove(bucket, write.key);
@@ -137,11 +145,13 @@ async function writeGroup(): Promise<void> {
     const before = model.records.get(write.key)?.version ?? 0;
     if (write.kind === 'put') expect('the version that a put replaced', replaced!, before);
     model.apply(write);
+    if (write.kind === 'begin') await beginCopy(write);
     coverage.count(write.kind);
     readers.get();
   }
   if (random.chance(0.5)) await engine.settled();
   coverage.counts.set('compaction', engine.compactions).set('cache miss', engine.cacheMisses);
+  coverage.counts.set('loaded table', engine.loadedTables);
   const { counts, invalid } = coverage;
   process.send!({ counts, invalid, durable: model.sequence } satisfies Progress);
 }

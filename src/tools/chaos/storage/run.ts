@@ -9,14 +9,22 @@ import { Prng } from '../../checkers/prng.js';
 import { coverage } from '../coverage.js';
 import type { Progress } from './process.js';
 
-/** How the processes of one seed end. The last one checks what the last kill has left. */
-const ENDS = ['kill', 'kill', 'close', 'kill', 'close'] as const;
-const WRITES = { least: 500, most: 5000 } as const;
+/**
+ * How the processes of a store end, and the writes of each. The last one checks what the last kill
+ * has left.
+ */
+const MAIN_STORE = {
+  ends: ['kill', 'kill', 'close', 'kill', 'close'],
+  least: 500,
+  most: 5000,
+} as const;
+/** The further stores of a seed: see `Model`. */
+const NEW_STORES = { count: 6, ends: ['kill', 'close'], least: 50, most: 400 } as const;
 /** A process that makes no write durable for this time counts as hung. */
 const HUNG_MS = 120_000;
 const REACHED = ['put', 'append', 'remove', 'clear', 'checkpoint', 'reclaiming', 'scan', 'fetch'];
 const ALSO_REACHED = ['snapshot', 'scrub', 'entry of the log', 'compaction', 'cache miss'];
-const OF_COPIES = ['page that bypassed the cache', 'raw page'];
+const OF_COPIES = ['page that bypassed the cache', 'loaded table', 'raw page'];
 
 export interface StorageOptions {
   readonly seed: number;
@@ -39,32 +47,40 @@ export async function storageAgainstModel(
   const endMs = performance.now() + 1000 * options.seconds;
   const last = options.seed + options.seeds - 1;
   for (let seed = options.seed; seed <= last || performance.now() < endMs; seed += 1) {
-    const path = join(directory, String(seed));
     const random = new Prng(seed).fork('ends');
-    let durable = 0;
-    for (const end of ENDS) {
-      const until = durable + random.whole(WRITES.least, WRITES.most);
-      durable = await runProcess({ path, seed, durable, until, end });
-      coverage.count(`fault ${end}`);
+    let all = 0;
+    for (let store: number = NEW_STORES.count; store >= 0; store -= 1) {
+      const { ends, least, most } = store === 0 ? MAIN_STORE : NEW_STORES;
+      const path = join(directory, `${seed}-${store}`);
+      let durable = 0;
+      for (const end of ends) {
+        const until = durable + random.whole(least, most);
+        durable = await runProcess({ path, seed, store, durable, until, end });
+        coverage.count(`fault ${end}`);
+      }
+      all += durable;
+      await rm(path, { recursive: true });
     }
-    say(`seed ${seed}: ${durable} writes agree with the model`);
-    await rm(path, { recursive: true });
+    say(`seed ${seed}: ${all} writes agree with the model`);
   }
 }
 
 interface Order {
   readonly path: string;
   readonly seed: number;
+  readonly store: number;
   /** The last write that an earlier process has reported as durable. */
   readonly durable: Sequence;
   /** The process is killed or closed soon after this write. */
   readonly until: Sequence;
-  readonly end: (typeof ENDS)[number];
+  readonly end: 'kill' | 'close';
 }
 
 /** Returns the last write that the process has reported as durable. */
-async function runProcess({ path, seed, durable, until, end }: Order): Promise<Sequence> {
-  const child = fork(join(import.meta.dirname, 'process.js'), [path, `${seed}`, `${durable}`], {
+async function runProcess(order: Order): Promise<Sequence> {
+  const { path, seed, store, durable, until, end } = order;
+  const args = [path, seed, store, durable].map(String);
+  const child = fork(join(import.meta.dirname, 'process.js'), args, {
     env: { ...process.env, KVS_TEST_SIZES: String(seed), UV_THREADPOOL_SIZE: '24' },
     serialization: 'advanced',
   });
