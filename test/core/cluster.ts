@@ -34,7 +34,7 @@ import type {
   PageRequest,
   RecordCounts,
   SelfMessage,
-  StateStore,
+  ServerStore,
 } from '../../src/core/protocol/outbox.js';
 import type { ResourceBounds } from '../../src/core/common/shares.js';
 import {
@@ -382,7 +382,7 @@ interface Checkpoint {
 /** Replays the log of a server, as it does when it starts. */
 export function recover(
   log: readonly LogRecord[],
-  store: StateStore,
+  store: ServerStore,
   { self, metas = new Map(), view = null, end = 0 }: Checkpoint,
 ): Recovered {
   const replay = new LogReplay(metas, view, store, self);

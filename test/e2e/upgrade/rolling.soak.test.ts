@@ -316,7 +316,8 @@ test('records move between the builds, and the former one opens loaded tables', 
   };
   const expectAll = async (): Promise<void> => {
     for (const space of spaces) {
-      const found = await Array.fromAsync(space.scan(), ({ key, value }) => ({ key, value }));
+      const found: unknown[] = [];
+      for await (const { key, value } of space.scan()) found.push({ key, value });
       expect(found).toEqual(wanted);
     }
     const { members } = await cluster.settled(3, WAIT_MS);
