@@ -345,9 +345,9 @@ test.each([{}, { rows: 1e6 }])(
   async (more) => {
     const engine = await filled(await temporaryDirectory());
     for (const name of MANY.slice(0, -1)) engine.remove(bucketFor(name), name);
-    const page = engine.scan({ ...ALL, ...more });
+    const read = engine.scan({ ...ALL, ...more });
     engine.put(bucketFor(MANY[0]!), record(MANY[0]!, 2));
-    expect((await page).records.map(({ version }) => version)).not.toContain(2);
+    expect((await read).records.map(({ version }) => version)).not.toContain(2);
     await engine.close();
   },
 );
