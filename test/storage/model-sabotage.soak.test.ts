@@ -30,6 +30,7 @@ function expectFound(options: SpawnSyncOptions, ...args: string[]): void {
 test.each([
   ['that was in memory', 'new-keys.js', 'filter === null ||', 'true ||'],
   ['that was loaded', 'new-keys.js', ' || key <= last', ''],
+  ['with an old tombstone', 'stored-rows.js', 'this.counts.has(bucket)', 'this.has(bucket)'],
 ])(
   'within a minute, the model finds the load of a key %s',
   async (_, name, right, wrong) => {

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import process from 'node:process';
 import { setTimeout as pause } from 'node:timers/promises';
 
-import type { Sequence } from '../../../core/common/ids.js';
+import type { Key, Sequence } from '../../../core/common/ids.js';
 import { Entry, EntryKind } from '../../../core/protocol/entry.js';
 import { EntryRun } from '../../../core/protocol/entry-run.js';
 import type { ReplicaMeta } from '../../../core/protocol/messages.js';
@@ -41,6 +41,8 @@ const storage = await openStorage(path, DEFAULT_STORAGE_SETTINGS, {
 const engine = storage.store;
 const readers = new Readers(engine, model, random, coverage);
 let isClosing = false;
+/** Keys that were loaded since the last `readLoaded`. */
+const unread = new Set<Key>();
 
 /**
  * Leaves it to the readers whether the disk counts as slow, and delays reads in the thread pool.
@@ -94,7 +96,16 @@ function load(write: Write): void {
   const { records } = model.pageOf(write);
   const [copy] = model.copyOf(write.key);
   const loaded = engine.load(copy, random.chance(0.5) ? records : sentAsRows(records));
-  if (loaded > 0) coverage.count('page that bypassed the cache');
+  if (loaded === 0) return;
+  coverage.count('page that bypassed the cache');
+  for (const { key } of records) unread.add(key);
+}
+
+/** An older row above a loaded table hides its row only from gets, and only until a compaction. */
+async function readLoaded(): Promise<void> {
+  await engine.settled();
+  for (const key of unread) readers.get(key);
+  unread.clear();
 }
 
 /** Returns the version that a put has replaced. */
@@ -146,10 +157,11 @@ async function writeGroup(): Promise<void> {
     if (write.kind === 'put') expect('the version that a put replaced', replaced!, before);
     model.apply(write);
     if (write.kind === 'begin') await beginCopy(write);
+    if (write.kind === 'load' && random.chance(0.3)) await readLoaded();
     coverage.count(write.kind);
     readers.get();
   }
-  if (random.chance(0.5)) await engine.settled();
+  if (random.chance(0.5)) await readLoaded();
   coverage.counts.set('compaction', engine.compactions).set('cache miss', engine.cacheMisses);
   coverage.counts.set('loaded table', engine.loadedTables);
   const { counts, invalid } = coverage;
